@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 
-use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{Freshness, Micros, Time, UserTable};
 
 use crate::audit::audit;
@@ -35,14 +34,14 @@ pub struct UsersEditor<A> {
     queue: VecDeque<EditJob<A>>,
     /// The sequence number of the last user table that was proposed to the shard master.
     last_proposal_id: u64,
-    /// The earliest time for the next automatic edit of settings, so that a failing one is not retried on every tick.
+    /// The earliest time for the next automatic edit, so that a failing one is not retried on every tick.
     next_auto_edit_at: Time,
 }
 
 #[derive(Debug)]
 struct EditJob<A> {
-    /// Who asked for the edit. `None` if the node makes it by itself, to store the initial password, the cluster's key or
-    /// the settings from before an upgrade where those are missing.
+    /// Who asked for the edit. `None` if the node makes it by itself, to store the initial password or the
+    /// cluster's key.
     requester: Option<A>,
     author: String,
     edit: Edit,
@@ -90,17 +89,13 @@ impl<A> UsersEditor<A> {
         self.push(Some(requester), author, edit, now);
     }
 
-    /// Queues an edit that saves `settings`, which are in effect but not stored yet, in the cluster's user table. The
-    /// edit is skipped if the table has any of them by then. Call this repeatedly until they are stored.
-    pub fn store_unstored_settings(&mut self, settings: ClusterSettings, acl: &Acl, now: Time) {
-        self.push_for_upgrade(Edit::ConfigSet(settings), acl, now);
-    }
-
     /// Queues the edit that gives the table the cluster's key, unless it has that. Call this repeatedly from cluster
     /// version 10 on. An open cluster needs the key too, so that a member that misses its closing can still prove itself.
     pub fn store_cluster_key(&mut self, acl: &Acl, now: Time) {
-        if !acl.users().has_cluster_key() {
-            self.push_for_upgrade(Edit::StoreKey, acl, now);
+        let is_due = self.queue.is_empty() && now >= self.next_auto_edit_at;
+        if is_due && acl.users_freshness() == Freshness::Current && !acl.users().has_cluster_key() {
+            self.next_auto_edit_at = now + EDIT_TIMEOUT;
+            self.push(None, "the upgrade".to_owned(), Edit::StoreKey, now);
         }
     }
 
@@ -152,14 +147,6 @@ impl<A> UsersEditor<A> {
         }
     }
 
-    fn push_for_upgrade(&mut self, edit: Edit, acl: &Acl, now: Time) {
-        let is_current = acl.users_freshness() == Freshness::Current;
-        if self.queue.is_empty() && now >= self.next_auto_edit_at && is_current {
-            self.next_auto_edit_at = now + EDIT_TIMEOUT;
-            self.push(None, "the upgrade".to_owned(), edit, now);
-        }
-    }
-
     /// Queues an empty edit of the default user, so that the user table, which has the initial password, gets stored.
     fn store_initial_password(&mut self, acl: &Acl, now: Time) {
         if self.queue.is_empty() && acl.users().has_unstored_password {
@@ -182,9 +169,6 @@ impl<A> EditJob<A> {
     fn is_superseded(&self, users: &Users) -> bool {
         match &self.edit {
             _ if self.requester.is_some() => false,
-            Edit::ConfigSet(offered) => {
-                offered.iter().any(|(name, _)| users.settings().get(name).is_some())
-            }
             Edit::StoreKey => users.has_cluster_key(),
             _ => !users.has_unstored_password,
         }

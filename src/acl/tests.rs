@@ -233,21 +233,6 @@ fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
 }
 
 #[test]
-fn automatic_settings_do_not_override_stored_ones() {
-    let setting = |value| {
-        let mut settings = sunstar_base::settings::ClusterSettings::default();
-        settings.set("hz", value);
-        settings
-    };
-    let (mut acl, mut editor) = (acl_with(&[]), UsersEditor::<()>::new(COMMAND_LOOKUP, [7; 32]));
-    editor.store_unstored_settings(setting("1"), &acl, NOW);
-    assert!(matches!(editor.poll(&acl, NOW), Some(EditorOutput::ProposeUsers(1, _))));
-    editor.handle_result(1, Err("too late".to_owned()), NOW);
-    apply_edit(&mut acl, &Edit::ConfigSet(setting("2")));
-    assert_eq!(editor.poll(&acl, NOW + Micros::from_secs(1)), None);
-}
-
-#[test]
 fn password_removal_stores_no_user_table_if_none_was_set() {
     let unlock = Edit::ClearRequirepass(sunstar_base::settings::ClusterSettings::default());
     let (mut open, mut locked) = (acl_with(&[]), acl_with(&["default >secret"]));

@@ -85,17 +85,17 @@ impl Default for ExportSpace {
 pub struct UsersAndSettings {
     /// The lines of `ACL LIST`.
     pub users: Vec<String>,
-    /// The settings that the cluster stores. None before cluster version 5.
+    /// The settings that the cluster stores. None in a backup from before cluster version 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<BTreeMap<String, String>>,
 }
 
 impl UsersAndSettings {
-    /// Extracts the users from a user table, and its settings if `has_settings`.
-    pub fn from_user_table(users: &Users, has_settings: bool) -> Self {
+    /// Extracts the users and settings from a user table.
+    pub fn from_user_table(users: &Users) -> Self {
         let settings = users.settings().iter().filter(|(name, _)| *name != COMPLETE_RUN_SETTING);
         let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let lines = users.iter().map(|user| String::from_utf8_lossy(&user.to_line()).into());
-        Self { users: lines.collect(), settings: has_settings.then(|| settings.collect()) }
+        Self { users: lines.collect(), settings: Some(settings.collect()) }
     }
 }

@@ -16,8 +16,9 @@ const ASSUMED_CLUSTER_VERSION_MAX: u8 = 5;
 pub(super) fn check_version<B>(
     request: &Request<B>,
     node: NodeId,
-    active_version: ClusterVersion,
+    active_version: Option<ClusterVersion>,
 ) -> Result<(), GroupRefusal> {
+    let active_version = active_version.unwrap_or(ClusterVersion::OLDEST_SERVED);
     let mut options = request.uri().query().into_iter().flat_map(|query| query.split('&'));
     let named = options.find_map(|it| it.strip_prefix("supports=")?.parse::<u8>().ok());
     let newest = named

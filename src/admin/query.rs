@@ -94,7 +94,7 @@ pub enum Query {
     /// Requests this node's current shard map.
     ShardMap(Responder<Box<dyn EncodableShardMap>>),
     /// Asks for the cluster version that is in force, as far as this node knows.
-    ClusterVersion(Responder<ClusterVersion>),
+    ClusterVersion(Responder<Option<ClusterVersion>>),
     /// Publishes the latest result of the metrics sampler.
     PublishMetricsSample {
         /// The latest health summary and host statistics from the metrics sampling thread.

@@ -60,20 +60,23 @@ pub(super) async fn edit_users(context: &Context<'_>) -> HttpResponse {
         Ok(UserOperation::Set { name, rules }) => Ok(Edit::Set(name.into(), to_bytes(rules))),
         Ok(UserOperation::Delete { name }) => Ok(Edit::DeleteUsers(vec![name.into()])),
         Ok(UserOperation::Configure { settings }) => {
-            checked_settings(context, &settings).await.map(Edit::ConfigSet)
+            checked_settings(&settings).map(Edit::ConfigSet)
         }
         Ok(UserOperation::Restore { run, settings, users }) => {
-            checked_settings(context, &settings).await.map(|mut settings| {
+            checked_settings(&settings).map(|mut settings| {
                 settings.set(COMPLETE_RUN_SETTING, &run.to_string());
                 let users = users.into_iter().map(|(name, rules)| (name.into(), to_bytes(rules)));
                 Edit::Restore(settings, users.collect())
             })
         }
-        Err(cause) => Err(text(StatusCode::BAD_REQUEST, cause)),
+        Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
     let edit = match edit {
         Ok(edit) => edit,
-        Err(response) => return response,
+        Err(cause) => {
+            let remedy = "nothing was changed; the values are those of CONFIG SET";
+            return reject(GroupError::Invalid, &cause, remedy);
+        }
     };
     let author = context.author.clone();
     match query(context.inbox, |responder| Query::EditUsers { author, edit, responder }).await {
@@ -90,24 +93,12 @@ pub(super) async fn edit_users(context: &Context<'_>) -> HttpResponse {
 }
 
 /// Checks `settings` as `CONFIG SET` does, and returns them as they are stored.
-async fn checked_settings(
-    context: &Context<'_>,
-    settings: &BTreeMap<String, String>,
-) -> Result<ClusterSettings, HttpResponse> {
-    let source = query(context.inbox, Query::BackupInputs).await;
-    if source.is_none_or(|it| it.users_and_settings.settings.is_none()) {
-        let message = "settings need version 5 of the cluster";
-        return Err(reject(GroupError::Refused, message, "finish the upgrade"));
-    }
+fn checked_settings(settings: &BTreeMap<String, String>) -> Result<ClusterSettings, String> {
     let mut changes = ClusterSettings::default();
     for (name, value) in settings {
-        match validate_setting(name, value) {
-            Ok((name, value)) => changes.set(name, &value),
-            Err(reason) => {
-                let remedy = "nothing was changed; the values are those of CONFIG SET";
-                return Err(reject(GroupError::Invalid, &format!("{name}: {reason}"), remedy));
-            }
-        }
+        let (name, value) =
+            validate_setting(name, value).map_err(|reason| format!("{name}: {reason}"))?;
+        changes.set(name, &value);
     }
     Ok(changes)
 }

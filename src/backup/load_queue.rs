@@ -5,7 +5,7 @@
 //! one that has overtaken it. That one is sent again in its turn.
 //!
 //! Up to 13 MiB are in flight. A long value cannot fill that window if the group cannot check the order of its parts:
-//! below cluster version 8, in a cluster that must evict keys, and if the value or some of its fields have expired. It
+//! in a cluster that must evict keys, and if the value or some of its fields have expired. It
 //! then gets 2 MiB for each round trip.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::window::{DEFAULT_TIMEOUT, Sent, Window};
-use sunstar_base::{Rules, Slot, SlotSet, Time};
+use sunstar_base::{Slot, SlotSet, Time};
 use sunstar_kv::{RESTORE_MARKER, RestorePiece, StreamingSlotExport};
 
 use crate::files::RestorePoint;
@@ -68,7 +68,6 @@ pub struct LoadQueue {
     unfinished: BTreeMap<(Slot, u64), bool>,
     unsent_bytes: u64,
     window: Window,
-    uses_marks: bool,
     /// The slots in which keys or fields may expire between two pieces.
     expiring_slots: SlotSet,
     /// Those of them in which a mark was missed. Expiry erases marks, so their pieces no longer count on one.
@@ -85,20 +84,20 @@ pub struct SentLoad {
     sent: Sent,
 }
 
-impl LoadQueue {
-    /// Creates an empty queue for a cluster that follows `rules`.
-    pub fn new(rules: Rules) -> Self {
+impl Default for LoadQueue {
+    fn default() -> Self {
         Self {
             unsent: VecDeque::new(),
             unfinished: BTreeMap::new(),
             unsent_bytes: 0,
             window: Window::new(WINDOW_BYTES, DEFAULT_TIMEOUT),
-            uses_marks: rules.orders_loaded_pieces(),
             expiring_slots: SlotSet::new(),
             slots_that_lose_marks: SlotSet::new(),
         }
     }
+}
 
+impl LoadQueue {
     /// Whether to read further ahead.
     pub const fn has_room(&self) -> bool {
         self.unsent_bytes < READ_AHEAD_BYTES
@@ -122,9 +121,8 @@ impl LoadQueue {
             return None;
         }
         let is_ready = |load: &Load| {
-            let may_follow = self.uses_marks
-                && load.piece.follows_mark
-                && !self.slots_that_lose_marks.contains(load.slot);
+            let may_follow =
+                load.piece.follows_mark && !self.slots_that_lose_marks.contains(load.slot);
             self.awaited_calls(load).all(|is_in_flight| is_in_flight && may_follow)
         };
         // Pieces with a fixed place in their slot go first. The others then fill the link while those are awaited.
@@ -136,7 +134,7 @@ impl LoadQueue {
         if self.awaited_calls(&load).next().is_some() {
             push_argument(&mut load.call, b"FOLLOW");
         }
-        if self.uses_marks && load.piece.marks_last_key {
+        if load.piece.marks_last_key {
             push_argument(&mut load.call, b"MARK");
         }
         self.unfinished.insert((load.slot, load.piece.sequence), true);
@@ -179,7 +177,6 @@ mod tests {
 
     use std::collections::BTreeSet;
 
-    use sunstar_base::ClusterVersion;
     use sunstar_kv::SlotContent;
 
     use super::*;
@@ -207,7 +204,7 @@ mod tests {
 
     /// Returns the percentage of a long link that the calls fill.
     fn share_of_link(mut loads: impl Iterator<Item = Load>, overtaker: Option<u64>) -> u64 {
-        let mut queue = LoadQueue::new(ClusterVersion::NEWEST.rules());
+        let mut queue = LoadQueue::default();
         let (mut in_flight, mut done) = (VecDeque::new(), BTreeSet::new());
         let (mut now, mut free_at) = (Time(0), Time(0));
         let is_due = |it: &Load, done: &BTreeSet<_>| {
@@ -250,7 +247,7 @@ mod tests {
 
     #[test]
     fn only_the_first_window_of_an_expired_value_is_sent_twice() {
-        let mut queue = LoadQueue::new(ClusterVersion::NEWEST.rules());
+        let mut queue = LoadQueue::default();
         (0..100).for_each(|sequence| queue.push(part(sequence)));
         let (mut in_flight, mut now, mut refusals) = (VecDeque::new(), Time(0), 0);
         while !queue.is_empty() {

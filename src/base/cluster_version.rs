@@ -43,6 +43,15 @@ impl ClusterVersion {
 
     /// The highest version that this build supports.
     pub const NEWEST: Self = Self::TENTH;
+
+    /// The lowest version at which clients are served: that of the last release. Earlier ones are only replayed.
+    pub const OLDEST_SERVED: Self = Self::NINTH;
+
+    /// Whether clients are served at this version.
+    #[inline]
+    pub const fn is_served(self) -> bool {
+        self.0 >= Self::OLDEST_SERVED.0
+    }
 }
 
 impl Default for ClusterVersion {

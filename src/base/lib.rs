@@ -30,6 +30,7 @@ pub mod limits;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod locked_key;
 mod majority;
+mod replay;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -68,6 +69,8 @@ pub use ids::{
 pub use incarnation::{Incarnation, NotAnIncarnation};
 #[doc(hidden)]
 pub use majority::{is_majority, majority_size};
+#[doc(hidden)]
+pub use replay::ReplayRules;
 #[doc(hidden)]
 pub use round_trip::RoundTrip;
 #[doc(hidden)]

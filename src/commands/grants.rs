@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::call::{arguments_of, call_of, push_argument};
 use sunstar_base::glob::{self, Budget};
 
@@ -26,12 +26,12 @@ struct AclSelector<'a> {
     rules: Vec<&'a [u8]>,
     /// The pattern matching steps performed since the last `take_steps`.
     match_steps: Cell<u64>,
-    version_rules: Rules,
+    version_rules: ReplayRules,
 }
 
 impl<'a> Grants<'a> {
     /// Decodes a user's name and the selectors that follow it. Malformed bytes grant nothing.
-    pub fn read(bytes: &'a [u8], version_rules: Rules) -> Self {
+    pub fn read(bytes: &'a [u8], version_rules: ReplayRules) -> Self {
         let mut parts = arguments_of(bytes).unwrap_or_default().into_iter();
         let user = parts.next().unwrap_or_default();
         let selector = |rules| AclSelector { rules, match_steps: Cell::new(0), version_rules };

@@ -45,9 +45,9 @@
 //! **Redis' commands** come as calls, each on the keys of one slot: `commands`. Sessions remember their replies
 //! like any result. The replies to `ONCE` are kept in the slot itself.
 //!
-//! **Code for old cluster versions** stands in modules named `legacy`, each beside its only callers: `calls`, `commands`,
-//! `commands/cross`, `commands/keyspace` and `commands/scripts`. Each says which versions need it. A cluster of the newest
-//! version enters none of them.
+//! **Code for old cluster versions** stands in modules named `replay`, each beside its only callers: `calls`,
+//! `commands/cross`, `commands/keyspace` and `commands/scripts`. Each says which versions need it. An entry of a version
+//! that is served enters none of them.
 
 mod api;
 mod calls;
@@ -83,7 +83,6 @@ pub use self::api::memory_budget::{Allowance, DataLimit, RequiredMemory};
 #[doc(hidden)]
 pub use self::calls::named_keys::{add_locks_for_declared_keys, first_key_in_slot, lock_for_key};
 pub use self::commands::entry::dry_run::predict_per_slot_requests;
-pub use self::commands::legacy::is_allowed_when_full;
 pub use self::commands::load_backup::PIECE_TOO_EARLY;
 pub use self::commands::rehearsal::{KeyCopyCache, Rehearsal, RehearsalConfig, ResumeContext};
 pub use self::commands::transactions::reply_cache::{

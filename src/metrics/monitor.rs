@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
+use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_placement::{CoreLoad, GroupUsage, META, MemberMismatch, NodeLoad, NodeState};
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
@@ -90,13 +90,10 @@ impl HealthMonitor {
         Some(node_load(&SampleInterval { from, to: sample, duration: now.since(*at) }))
     }
 
-    /// Returns the node state to report to the shard master, if the cluster version supports that.
+    /// Returns the node state to report to the shard master.
     pub fn node_state(&self) -> Option<NodeState> {
         let report = &self.last_sample.as_ref()?.1.report;
-        // A node without replicas does not know the cluster version, so assume the newest.
-        let version = report.cluster_version().map_or(ClusterVersion::NEWEST, ClusterVersion);
-        (version.rules().has_policy() && !report.removed)
-            .then(|| node_state(report, &self.health_digest))
+        (!report.removed).then(|| node_state(report, &self.health_digest))
     }
 
     fn record_sample(&mut self, now: Time, wall_time: WallTime, mut sample: Sample) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::histogram::Histogram;
-use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
+use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
 use sunstar_placement::{LoadForecast, PlanStatus, ShardMap};
 use sunstar_reactor::{
@@ -48,9 +48,6 @@ pub struct NodeReport {
     pub peers: Vec<PeerReport>,
     /// The nodes that are rejected because their data directory has changed.
     pub refused: Vec<RejectedNode>,
-    /// The cluster version that groups are about to adopt.
-    #[serde(skip)]
-    pub version_at_hand: ClusterVersion,
     /// The shard map that the node follows.
     #[serde(skip)]
     pub map: Arc<ShardMap>,

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_meter::{self as meter, BYTES_BETWEEN_YIELD_CHECKS};
@@ -19,7 +19,7 @@ pub(crate) struct Input<R> {
     pub(crate) string_bytes_max: usize,
     pub(crate) listpack_decoder: DecodeFn,
     /// The behaviours enabled by the cluster version. Values of a type that this version lacks are skipped.
-    pub(crate) rules: Rules,
+    pub(crate) rules: ReplayRules,
 }
 
 /// The maximum LZF expansion ratio: three bytes decompress to at most 264.
@@ -39,7 +39,7 @@ impl<R: Read> Input<R> {
             position: 0,
             string_bytes_max: LONG_VALUE_MAX,
             listpack_decoder: packed::decode_listpack,
-            rules: Rules::NEWEST,
+            rules: ReplayRules::NEWEST,
         }
     }
 

@@ -4,7 +4,7 @@
 //! version or another type, needs a new cluster version.
 
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
-use sunstar_base::{ClusterVersion, Rules};
+use sunstar_base::{ClusterVersion, ReplayRules};
 use sunstar_meter::{self as meter, BYTES_BETWEEN_YIELD_CHECKS};
 
 use crate::input::Input;
@@ -108,7 +108,12 @@ pub fn read_as_redis_7_4(payload: &[u8], size_max: usize) -> Result<Value, Error
 /// # Errors
 /// See `read_with_limits`.
 pub fn read_legacy(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
-    decode_payload(payload, [VALUE_MAX, size_max], version_max, ClusterVersion::THIRD.rules())
+    decode_payload(
+        payload,
+        [VALUE_MAX, size_max],
+        version_max,
+        ClusterVersion::THIRD.replay_rules(),
+    )
 }
 
 /// As [`read_dump`], but a value that expands to more than about `size_max` bytes is [`Value::TooLarge`].
@@ -116,7 +121,7 @@ pub fn read_legacy(payload: &[u8], size_max: usize, version_max: u16) -> Result<
 /// # Errors
 /// Also [`Error::UnknownVersion`] if the version is neither Valkey 9's nor at most `version_max`.
 pub fn read_with_limits(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
-    read_with_version_rules(payload, size_max, version_max, Rules::NEWEST)
+    read_with_version_rules(payload, size_max, version_max, ReplayRules::NEWEST)
 }
 
 /// Like [`read_with_limits`], but returns [`Value::Unsupported`] for a type that `rules` does not allow.
@@ -127,7 +132,7 @@ pub fn read_with_version_rules(
     payload: &[u8],
     size_max: usize,
     version_max: u16,
-    rules: Rules,
+    rules: ReplayRules,
 ) -> Result<Value, Error> {
     decode_payload(payload, [LONG_VALUE_MAX.min(size_max), size_max], version_max, rules)
 }
@@ -136,7 +141,7 @@ fn decode_payload(
     payload: &[u8],
     [text_max, size_max]: [usize; 2],
     version_max: u16,
-    rules: Rules,
+    rules: ReplayRules,
 ) -> Result<Value, Error> {
     let (body, version) = verify_footer(payload, version_max)?;
     let mut input = Input::new(body);

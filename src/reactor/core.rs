@@ -209,8 +209,8 @@ impl Core {
     }
 
     pub(crate) fn pubsub_broker_and_nodes(&mut self) -> (&mut Broker, ClusterNodes<'_>) {
-        let Self { broker, config, map, peers, .. } = self;
-        (broker, ClusterNodes { local_node: config.node, shard_map: map, peers })
+        let Self { broker, config, map, .. } = self;
+        (broker, ClusterNodes { local_node: config.node, shard_map: map })
     }
 
     /// Returns the total size of the node's state machines, using the last reported values for other cores.

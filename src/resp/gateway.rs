@@ -1,6 +1,6 @@
 //! The state of one core's gateway: the shared context and the state of each subsystem.
 
-use sunstar_base::{SessionOwner, WallTime};
+use sunstar_base::{CoreId, PeerCore, SessionOwner, WallTime};
 use sunstar_wire::resp::Writer;
 
 use crate::access::AccessControl;
@@ -55,6 +55,8 @@ impl Gateway {
         let mut cx = Context::new(settings, view, pool);
         let Settings { core, wall_clock_offset_us, started_at, .. } = cx.settings;
         let started = WallTime(wall_clock_offset_us.saturating_add(started_at.0));
+        let own = PeerCore { node: cx.topology.node, core: CoreId(cx.settings.core) };
+        cx.calls.client.limit_links(own, cx.settings.core_count);
         cx.calls.client.set_owner(SessionOwner {
             node: cx.topology.node,
             core: core.into(),

@@ -57,7 +57,7 @@ impl World {
             let Some(process) = &node.process else { return false };
             for core in process.cores() {
                 let lacks_upgrade =
-                    core.reactor.cluster_version() < self.invariants.settled_version;
+                    core.reactor.cluster_version() < Some(self.invariants.settled_version);
                 if core.reactor.map_epoch() != map.epoch || lacks_upgrade {
                     return false;
                 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
 use sunstar_acl::{Acl, LoginPolicy};
-use sunstar_base::{CoreId, Freshness, Micros, NodeId, Time};
+use sunstar_base::{ClusterVersion, CoreId, Freshness, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, ReactorConfig};
 use sunstar_resp::{
@@ -94,13 +94,7 @@ impl SimulatedProcess {
             io.env.pipeline_order_last_off_at = io.env.now;
         }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
-            let awaited = reactor.awaited_version(now);
-            transport.gateway.follow_cluster_version(reactor.cluster_version(), awaited);
-            match reactor.supports_atomic_commit(now) {
-                Some(true) => transport.gateway.enable_cross_group_txns(),
-                Some(false) => transport.gateway.disable_cross_group_txns(),
-                None => {}
-            }
+            transport.gateway.set_rules(reactor.cluster_version().map(ClusterVersion::rules));
         }
         while let Some(transport) = &mut self.core(core).transport
             && let Some(output) = next_output(transport, now)

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::collections::{VecMap, VecSet};
-use sunstar_base::{ClusterVersion, CoreId, GroupId, Index, NodeId, Term, Time};
+use sunstar_base::{ClusterVersion, CoreId, GroupId, Index, NodeId, Term};
 use sunstar_reactor::{Reactor, ReplicaView};
 
 use super::environment::Environment;
@@ -65,7 +65,7 @@ impl Invariants {
             self.track_migration(node.id, &replica);
             self.track_version(env, node.id, &replica);
         }
-        self.check_version(node.id, process.id, &core.reactor, node.time(env));
+        self.check_version(node.id, process.id, &core.reactor);
     }
 
     pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
@@ -89,15 +89,16 @@ impl Invariants {
 
     /// A running node may be cut off from the news of an upgrade, so it is held only to what preceded its start.
     /// That it learns the rest is part of convergence.
-    fn check_version(&mut self, id: NodeId, process_id: Pid, reactor: &Reactor, now: Time) {
+    fn check_version(&mut self, id: NodeId, process_id: Pid, reactor: &Reactor) {
         let first_seen = (process_id, self.settled_version);
         let at_start = self.versions_at_start.entry(id).or_insert(first_seen);
         if at_start.0 != process_id {
             *at_start = first_seen;
         }
-        let (shown, settled) = (reactor.cluster_version(), at_start.1);
+        let (Some(shown), settled) = (reactor.cluster_version(), at_start.1) else { return };
+        assert!(shown.is_served(), "{id} serves commands at cluster version {shown}");
         assert!(
-            shown >= settled || reactor.awaited_version(now).is_some(),
+            shown >= settled,
             "{id} serves commands at cluster version {shown}, although all replicas had {settled} before it started"
         );
     }

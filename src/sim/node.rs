@@ -145,7 +145,6 @@ impl Node {
                 .gateway_config
                 .map(|it| it.create_gateway(&config, self.id, map.clone(), pool.pool.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
-            reactor.set_has_random_cluster_id(peering.has_random_cluster_id());
             reactor.set_execution_limits(spec.limits);
             reactor.record_cpu_wait(spec.cpu_wait);
             reactor.step(now, Input::SetFullMeshNodeLimit { nodes_max: spec.full_mesh_nodes_max });

@@ -28,7 +28,7 @@ pub(super) struct RunPlan {
     pub(super) client_options: Options,
     pub(super) fault_phase: Micros,
     pub(super) client_lifetime: Micros,
-    /// How long the cluster stays at its first version, in runs that test an upgrade.
+    /// How long the cluster stays at the oldest version that is served, in runs that test an upgrade.
     pub(super) version_upgrade_delay: Option<Micros>,
     /// Whether the Redis clients, if there are any, include those of feeds.
     pub(super) has_feeds: bool,

@@ -390,7 +390,7 @@ impl<'a, 'b> Run<'a, 'b> {
         client.handle_client_event(&ClientEvent::Timer { client: number }, self.world.now());
         if self.plan.spec.limits.inline_reply_bytes_max < self.plan.spec.limits.reply_max
             && number.is_multiple_of(2)
-            && self.all_groups_support_rollback()
+            && self.all_groups_serve()
         {
             client.use_small_pieces();
             self.world.env.uses_small_pieces = true;

@@ -165,7 +165,7 @@ impl World {
             self.members().into_iter().all(|other| other == *id || known.known(other).is_some())
         };
         self.disk_repairs.no_disk_is_lost()
-            && self.reactors().all(|it| it.cluster_version() == ClusterVersion::NEWEST)
+            && self.reactors().all(|it| it.cluster_version() == Some(ClusterVersion::NEWEST))
             && self.group_with_wrong_voters().is_none()
             && self.members().iter().all(knows_all)
             && self.members().iter().all(is_intact)

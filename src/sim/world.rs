@@ -338,9 +338,9 @@ impl World {
         None
     }
 
-    /// Keeps the cluster at its first version for the duration `after`. Call before the cluster starts.
+    /// Keeps the cluster at the oldest version that is served for the duration `after`. Call before the cluster starts.
     pub(super) fn schedule_cluster_upgrade(&mut self, after: Micros) {
-        self.env.cluster_version_max = ClusterVersion::FIRST;
+        self.env.cluster_version_max = ClusterVersion::OLDEST_SERVED;
         self.env.schedule_in(after, Event::AllowUpgrade);
     }
 

@@ -3,7 +3,7 @@
 
 use std::ops::{Add, Sub};
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 
 /// The largest increase in a memory estimate when a value grows by one byte.
 pub const ONE_BYTE_GROWTH_MAX: u64 = 64 << 10;
@@ -34,7 +34,7 @@ impl MemoryCost {
 
     /// Returns the memory cost in bytes by the current or the legacy formula, whichever the cluster version uses.
     #[inline]
-    pub const fn bytes_for(self, rules: Rules) -> u64 {
+    pub const fn bytes_for(self, rules: ReplayRules) -> u64 {
         if rules.counts_compact_storage() { self.bytes } else { self.legacy_bytes }
     }
 }

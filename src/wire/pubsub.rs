@@ -148,8 +148,6 @@ pub enum ToGateway {
     RequestBatch(BatchId, Batch),
     /// The result of the batch with this ticket: for each request, the merged responses of all gateways.
     BatchDone(u64, Vec<PubSubReply>),
-    /// The batch with this ticket was not executed, because the cluster version is too old.
-    Refused(u64),
 }
 
 impl ToGateway {
@@ -157,7 +155,7 @@ impl ToGateway {
     pub const fn empty_response(&self) -> Option<ToBroker> {
         match self {
             Self::RequestBatch(id, _) => Some(ToBroker::BatchReplies(*id, Vec::new())),
-            _ => None,
+            Self::BatchDone(..) => None,
         }
     }
 }

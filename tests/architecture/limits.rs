@@ -58,7 +58,7 @@ const CURRENT: &[Limit] = &[
     ("Rules of one user", "acl/users.rs", "RULES_MAX"),
 ];
 
-/// The rows of `docs/upgrades.md`, in order.
+/// The rows of `schema/README.md`, in order.
 const EARLIER: &[Limit] = &[
     ("Key, which cannot", "base/limits.rs", "KEY_MAX"),
     ("Argument, string", "base/limits.rs", "VALUE_MAX"),
@@ -88,9 +88,9 @@ const INTERNAL: &[&str] = &[
     "base/limits.rs PING_BODY_MAX",
     "base/limits.rs READ_WINDOW_BYTES_MAX",
     "kv/calls/failure.rs ERROR_QUOTE_BYTES_MAX",
-    "kv/calls/legacy.rs PREDICTED_REPLY_BYTES_MAX",
-    "kv/calls/legacy.rs PREDICTED_GET_BYTES_MAX",
-    "kv/calls/legacy.rs PREDICTED_REPLIES_MAX",
+    "kv/calls/replay.rs PREDICTED_REPLY_BYTES_MAX",
+    "kv/calls/replay.rs PREDICTED_GET_BYTES_MAX",
+    "kv/calls/replay.rs PREDICTED_REPLIES_MAX",
     "kv/calls/named_keys.rs NESTING_MAX",
     "kv/calls/reply.rs BULK_OVERHEAD_MAX",
     "kv/calls/inline_args.rs KEYWORD_BYTES_MAX",
@@ -141,7 +141,7 @@ const AS_IN_REDIS: &[&str] = &[
 #[test]
 fn the_tables_of_limits_are_those_of_the_code() {
     assert_states("docs/limits.md", CURRENT);
-    assert_states("docs/upgrades.md", EARLIER);
+    assert_states("schema/README.md", EARLIER);
     let named: BTreeSet<String> =
         CURRENT.iter().chain(EARLIER).map(|(_, file, name)| format!("{file} {name}")).collect();
     let mut declared = BTreeSet::new();

@@ -74,6 +74,14 @@ fn a_look_at_a_version_number_is_caught() {
 }
 
 #[test]
+fn code_that_serves_is_caught_asking_for_old_rules() {
+    for text in ["version.replay_rules().has_holds()", "replica.machine.rules().has_holds()"] {
+        assert_eq!(versions::violations(&file("src/resp/lib.rs", text)).len(), 1, "{text}");
+        assert_eq!(versions::violations(&file("src/kv/lib.rs", text)).len(), 0, "{text}");
+    }
+}
+
+#[test]
 fn documents_name_what_is_there() {
     refuse(documents::violations(repository()).into_iter());
 }

@@ -52,22 +52,19 @@ fn replace_first(cluster: &Cluster) {
 
 #[test]
 fn a_wiped_founder_returns_to_the_nodes_that_joined_it() {
-    // With the flag, the identity is the one that older releases gave their clusters.
-    for flags in [&[][..], &["--cluster-version-max=5"]] {
-        let mut cluster = grown(1, 3, flags);
-        cluster.node(0).config_mut().listen_at_first_start();
-        restart_wiped(cluster.node(0));
-        assert_eq!(identity(&cluster.all()[0]), identity(&cluster.all()[1]));
-        assert!(!cluster.all()[0].is_ready() && cluster.ctl().json(&["health"]).0 != 0);
-        assert_has_the_key(&cluster.all()[1]);
-        replace_first(&cluster);
+    let mut cluster = grown(1, 3, &[]);
+    cluster.node(0).config_mut().listen_at_first_start();
+    restart_wiped(cluster.node(0));
+    assert_eq!(identity(&cluster.all()[0]), identity(&cluster.all()[1]));
+    assert!(!cluster.all()[0].is_ready() && cluster.ctl().json(&["health"]).0 != 0);
+    assert_has_the_key(&cluster.all()[1]);
+    replace_first(&cluster);
 
-        // The node still starts with its usual settings, even without its map file.
-        cluster.node(0).kill();
-        std::fs::remove_file(cluster.node(0).config().data_dir.join("map")).expect("it was kept");
-        cluster.node(0).start();
-        cluster.ctl().await_health();
-    }
+    // The node still starts with its usual settings, even without its map file.
+    cluster.node(0).kill();
+    std::fs::remove_file(cluster.node(0).config().data_dir.join("map")).expect("it was kept");
+    cluster.node(0).start();
+    cluster.ctl().await_health();
 }
 
 #[test]
@@ -89,17 +86,6 @@ fn a_cluster_that_was_founded_during_a_partition_stops_when_that_ends() {
     cluster.node(0).config_mut().set(EXISTING.0, EXISTING.1);
     restart_wiped(cluster.node(0));
     replace_first(&cluster);
-}
-
-#[test]
-fn so_does_one_with_the_same_derived_identity() {
-    let mut cluster = grown(1, 2, &["--cluster-version-max=5"]);
-    cluster.kill_all();
-    restart_wiped(cluster.node(0));
-    cluster.node(0).await_ready();
-    cluster.node(1).start();
-    assert_eq!(cluster.node(0).await_exit().code(), Some(1));
-    assert!(cluster.all()[0].log_since_start().contains("serves nothing"));
 }
 
 #[test]

@@ -72,10 +72,6 @@ fn long_keys_and_values_are_imported_and_exported_if_the_cluster_version_has_the
         rows.map(|row| format!("{} {}", row["count"], row["reason"].as_str().unwrap())).collect()
     };
 
-    let old = testbed().start_with(ONE, &["--cluster-version-max=3"]);
-    let reasons = ["1 empty key", "2 key above 16 KiB", "2 value above 1 MiB"];
-    assert_eq!(skipped(import(&old, &file, &[])), reasons);
-
     let cluster = testbed().start(ONE);
     assert_eq!(skipped(import(&cluster, &file, &["--skip-unsupported"])), ["1 key above 60 KiB"]);
     assert_eq!(import(&cluster, &export(&cluster, &[]), &["--flush"])["keys"], 4);

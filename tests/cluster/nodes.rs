@@ -10,10 +10,11 @@ fn a_node_whose_program_is_older_than_the_cluster_is_not_added() {
     let as_an_older_node = ["Connection: close", "Content-Type: application/json"];
     let by_hand = [as_an_older_node[0], as_an_older_node[1], "Accept: */*"];
     for (version, route, headers, is_added) in [
-        (6, "POST /placement", &as_an_older_node[..], false),
-        (6, "POST /placement?supports=5", &by_hand, false),
-        (6, "POST /placement", &by_hand, true),
-        (5, "POST /placement", &as_an_older_node, true),
+        (9, "POST /placement", &as_an_older_node[..], false),
+        (9, "POST /placement?supports=8", &by_hand, false),
+        (10, "POST /placement?supports=9", &by_hand, false),
+        (9, "POST /placement?supports=9", &by_hand, true),
+        (10, "POST /placement", &by_hand, true),
     ] {
         let cluster = testbed().start_with(ONE, &[&version_max(version)]);
         let node = &cluster.all()[0];

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use sunstar_test_appends::assert_appends_survive;
 use sunstar_testbed::{Cluster, Shape, http, wait_for, wait_until};
 
-use crate::support::{THREE, THREE_SMP2, restart_wiped, testbed, version_max};
+use crate::support::{THREE, THREE_SMP2, restart_wiped, testbed};
 
 const CLIENTS: usize = 6;
 
@@ -127,44 +127,35 @@ fn a_node_that_was_down_when_another_was_replaced_learns_of_it() {
     });
 }
 
-/// Before cluster version 6, groups wait for `ctl member replace`, so each intermediate state persists.
 #[test]
 fn a_volume_that_returns_to_groups_which_have_put_it_out_votes_again() {
-    for version in [5, sunstar::base::ClusterVersion::NEWEST.0] {
-        let mut cluster = testbed().start_with(THREE, &[&version_max(version)]);
-        cluster.ctl().await_health();
-        wait_until("the cluster's version has a plan", || cluster.ctl().json(&["plan"]).0 == 0);
-        let directory = cluster.node(2).config().data_dir.clone();
-        let volume = directory.with_extension("volume");
-        cluster.node(2).kill();
-        std::fs::rename(&directory, &volume).expect("it is there");
-        cluster.node(2).start();
-        let blank = await_refusal(&cluster, 0, 3);
-        let operation = format!(r#"{{"operation":"replace","node":3,"incarnation":"{blank}"}}"#);
-        let group = |cluster: &Cluster| -> Value {
-            serde_json::from_str(&cluster.all()[0].get("/group/1").1).unwrap_or_default()
-        };
-        wait_until("g1 has put the old disk out", || {
-            _ = http::post(cluster.all()[0].config().admin, "/group/1", &operation);
-            let members = group(&cluster);
-            members["learners"] == json!([3]) && members["outgoing"] == json!([])
-        });
-        let await_plan = |cluster: &Cluster, line: &str| {
-            let ctl = cluster.all()[0].ctl();
-            wait_until(line, || ctl.json(&["plan"]).1["waits"].to_string().contains(line));
-        };
-        await_plan(&cluster, "n3 does not vote in g1, where the map names it: it is down");
+    let mut cluster = testbed().start(THREE);
+    cluster.ctl().await_health();
+    wait_until("the cluster's version has a plan", || cluster.ctl().json(&["plan"]).0 == 0);
+    let directory = cluster.node(2).config().data_dir.clone();
+    let volume = directory.with_extension("volume");
+    cluster.node(2).kill();
+    std::fs::rename(&directory, &volume).expect("it is there");
+    cluster.node(2).start();
+    let blank = await_refusal(&cluster, 0, 3);
+    let operation = format!(r#"{{"operation":"replace","node":3,"incarnation":"{blank}"}}"#);
+    let group = |cluster: &Cluster| -> Value {
+        serde_json::from_str(&cluster.all()[0].get("/group/1").1).unwrap_or_default()
+    };
+    wait_until("g1 has put the old disk out", || {
+        _ = http::post(cluster.all()[0].config().admin, "/group/1", &operation);
+        let members = group(&cluster);
+        members["learners"] == json!([3]) && members["outgoing"] == json!([])
+    });
+    let await_plan = |cluster: &Cluster, line: &str| {
+        let ctl = cluster.all()[0].ctl();
+        wait_until(line, || ctl.json(&["plan"]).1["waits"].to_string().contains(line));
+    };
+    await_plan(&cluster, "n3 does not vote in g1, where the map names it: it is down");
 
-        cluster.node(2).wipe();
-        std::fs::rename(&volume, &directory).expect("it is there");
-        cluster.node(2).start();
-        if version == 5 {
-            await_plan(&cluster, "run `sunstar ctl member replace n3`");
-            let refuses_none = || cluster.all()[0].status().is_some_and(|it| it.refused.is_empty());
-            wait_until("the blank disk is forgotten", refuses_none);
-            assert_replaced(&replace(&cluster, 0, "n3", &[]));
-        }
-        wait_until("n3 votes again", || group(&cluster)["voters"] == json!([1, 2, 3]));
-        cluster.ctl().await_health();
-    }
+    cluster.node(2).wipe();
+    std::fs::rename(&volume, &directory).expect("it is there");
+    cluster.node(2).start();
+    wait_until("n3 votes again", || group(&cluster)["voters"] == json!([1, 2, 3]));
+    cluster.ctl().await_health();
 }

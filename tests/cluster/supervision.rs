@@ -12,7 +12,7 @@ use crate::support::resp::{start, start_connected, start_with};
 use crate::support::zones::{
     await_ctl, await_even, await_spread, fill, in_zones, members, state_bytes,
 };
-use crate::support::{ONE, THREE, items, restart_wiped, testbed, version_max};
+use crate::support::{ONE, THREE, items, restart_wiped, testbed};
 
 #[test]
 fn the_time_of_a_dead_node_begins_with_its_death_also_for_a_new_shard_master() {
@@ -64,18 +64,12 @@ fn a_wiped_node_is_let_in_unless_it_is_away() {
 }
 
 #[test]
-fn only_a_new_cluster_replaces_nodes_without_being_told() {
-    for (version, seconds) in [(4, 0), (5, 300)] {
-        let mut cluster = testbed().start_with(ONE, &[&version_max(version)]);
-        cluster.ctl().await_health();
-        cluster.kill_all();
-        cluster.set("cluster-version-max", 5);
-        cluster.start_all();
-        let plan = await_ctl(&cluster, "plan", "it has a plan", |it| it["waits"] == json!([]));
-        assert_eq!(plan["policy"]["replace_after_s"], seconds);
-        assert_eq!(plan["epoch"], 1);
-        assert_eq!(plan["policy"]["balances"], seconds > 0);
-    }
+fn a_new_cluster_replaces_nodes_without_being_told() {
+    let cluster = testbed().start(ONE);
+    let plan = await_ctl(&cluster, "plan", "it has a plan", |it| it["waits"] == json!([]));
+    assert_eq!(plan["policy"]["replace_after_s"], 300);
+    assert_eq!(plan["epoch"], 1);
+    assert_eq!(plan["policy"]["balances"], true);
 }
 
 #[test]

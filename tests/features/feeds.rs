@@ -165,13 +165,6 @@ fn watch_ends_when_its_user_is_deleted() {
 }
 
 #[test]
-fn watch_names_the_cluster_version_that_it_needs() {
-    let (cluster, _) = start_native(ONE, &["--cluster-version-max=7"]);
-    let output = sunstar(["watch", "{app}/", "--create", "--target", &cluster.targets()[0]]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("version 8"), "{output:?}");
-}
-
-#[test]
 fn watch_prints_any_bytes_as_text_and_ends_with_its_pipe() {
     let (cluster, mut client) = start_native(ONE, &[]);
     let target = &cluster.targets()[0];

@@ -35,18 +35,14 @@ fn an_operator_gathers_and_spreads_under_load() {
 
 #[test]
 fn a_cluster_that_was_founded_otherwise_stays_as_it_is() {
-    for at_first in ["--resp-forward=false", "--auto-placement=false", "--cluster-version-max=4"] {
+    for at_first in ["--resp-forward=false", "--auto-placement=false"] {
         let (mut cluster, _) = start_redis(ONE_SMP2, &["--resp-forward", at_first]);
-        for new in ["g3", "--members=n1", "--dry-run"].iter().filter(|_| at_first.ends_with("=4")) {
-            let (code, refusal) = cluster.ctl().json(&["join", new]);
-            assert!(code == 1 && refusal.to_string().contains("needs version 8"), "{refusal}");
-        }
         cluster.kill_all();
         cluster.set("resp-forward", true);
-        cluster.node(0).config_mut().unset("auto-placement").unset("cluster-version-max");
+        cluster.node(0).config_mut().unset("auto-placement");
         cluster.start_all();
         let version = || status(&cluster)["cores"][0]["groups"][0]["version"].as_u64();
-        wait_until("the version allows it", || version() >= Some(5));
+        wait_until("the version allows it", || version() >= Some(9));
         assert_eq!(cluster.ctl().done(&["groups"])["epoch"], 1, "{at_first}");
     }
 }

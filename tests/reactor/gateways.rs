@@ -137,7 +137,7 @@ impl Gateways {
         };
         let pool = Pool::new(settings.memory_max, settings.core_count);
         let mut gateway = Gateway::with_pool(settings.clone(), view(&cluster), pool.clone());
-        gateway.set_cluster_version(newest);
+        gateway.set_rules(Some(newest.rules()));
         gateway.enable_invalidation_barriers();
         cluster.gateways = [(FIRST, Vec::new())].into();
         Self {
@@ -177,10 +177,17 @@ impl Gateways {
         Self::of_groups(1, groups, true, newest).committing()
     }
 
-    fn committing(self) -> Self {
+    /// Makes the first gateway commit atomically across groups, and finish abandoned transactions.
+    pub(crate) fn committing(self) -> Self {
         let mut gateways = Self { is_atomic: true, resolves: true, ..self };
         gateways.first.enable_cross_group_txns();
         gateways
+    }
+
+    /// Restarts the first gateway as one that splits commands across groups.
+    pub(crate) fn split_at_first(&mut self) {
+        self.is_atomic = false;
+        self.restart(true);
     }
 
     /// Gives each gateway its node's newest shard map, the current leaders, and the nodes that are down.
@@ -314,7 +321,8 @@ impl Gateways {
         self.keepers.remove(&FIRST);
         self.settings.started_at = self.cluster.now;
         self.first = Gateway::new(self.settings.clone(), view(&self.cluster));
-        self.first.set_cluster_version(self.cluster.reactor(NodeId(1)).cluster_version());
+        self.first
+            .set_rules(self.cluster.reactor(FIRST).cluster_version().map(ClusterVersion::rules));
         self.first.enable_invalidation_barriers();
         if self.is_atomic {
             self.first.enable_cross_group_txns();

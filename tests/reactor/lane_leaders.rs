@@ -1,6 +1,6 @@
 //! Tests which node leads a lane after an administrator's transfer and after link failures.
 
-use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
+use sunstar::base::{GroupId, NodeId, Slot};
 use sunstar::reactor::{GroupOperation, Input, PlacementOperation};
 use sunstar::wire::client::Outcome;
 
@@ -10,11 +10,11 @@ use super::cluster::Cluster;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-/// Gives the second of two lanes to the node that leads none. Returns whether it leads it much later.
-fn stays_in(newest: ClusterVersion) -> bool {
+/// Gives the second of two lanes to the node that leads none, which still leads it much later.
+#[test]
+fn the_choice_lasts() {
     let (group, lane) = (GroupId(2), GroupId(2).with_lane(1));
     let mut cluster = Cluster::new(3, 1, 1 << 20, 7);
-    cluster.hold_version(newest);
     cluster.await_led(1_000, 1);
     cluster.governed(NODES[0], &PlacementOperation::Join { groups: 1, lanes: 2 });
     cluster.run_rounds(2_000);
@@ -25,13 +25,7 @@ fn stays_in(newest: ClusterVersion) -> bool {
     answer.expect("answered").expect("accepted");
     cluster.run_rounds(2_000);
     assert_eq!(cluster.leader(group), Some(leaders[0]), "the other lane stays where it is");
-    cluster.leader(lane).expect("settled") == node
-}
-
-#[test]
-fn the_choice_lasts_from_cluster_version_6_on() {
-    assert!(stays_in(ClusterVersion::SIXTH));
-    assert!(!stays_in(ClusterVersion::FIFTH), "older programs would refuse the change of the map");
+    assert_eq!(cluster.leader(lane), Some(node));
 }
 
 /// Breaks links among nodes that lead a lane each. Returns the leaders once the group takes writes again, ascending.

@@ -1,6 +1,6 @@
 //! Tests that large and long-running commands run once, atomically, and without blocking other groups.
 
-use sunstar::base::{ClusterVersion, GroupId, Term};
+use sunstar::base::{GroupId, Term};
 use sunstar::kv::Limits;
 
 use super::gateways::Gateways;
@@ -105,19 +105,15 @@ fn a_leader_that_dies_in_a_call_leaves_it_to_the_others() {
 
 #[test]
 fn a_transaction_whose_reply_fits_no_frame_runs_once() {
-    let cases = [(ClusterVersion::THIRD, "-UNCERTAIN"), (ClusterVersion::FOURTH, "*3 :1")];
-    for (version, start) in cases {
-        let (mut gateways, client) = Gateways::of_version(1, true, version).with_client();
-        for (key, size) in [("a", 1_000_000), ("b", 950_000), ("c", 1_000_000), ("d", 1_000_000)] {
-            gateways.say(client, &format!("SETRANGE {{u}}{key} {} x", size - 1));
-        }
-        let commands =
-            "GETSET {u}a y\r\nMULTI\r\nINCR {u}visits\r\nGET {u}b\r\nMGET {u}c {u}d\r\nEXEC";
-        let replies = gateways.say(client, commands);
-        let (_, exec) = replies.rsplit_once("+QUEUED ").expect("all were queued");
-        assert!(exec.starts_with(start), "{exec:.100}");
-        assert_eq!(gateways.say(client, "GET {u}visits"), "$1 1");
+    let (mut gateways, client) = Gateways::new(1, true).with_client();
+    for (key, size) in [("a", 1_000_000), ("b", 950_000), ("c", 1_000_000), ("d", 1_000_000)] {
+        gateways.say(client, &format!("SETRANGE {{u}}{key} {} x", size - 1));
     }
+    let commands = "GETSET {u}a y\r\nMULTI\r\nINCR {u}visits\r\nGET {u}b\r\nMGET {u}c {u}d\r\nEXEC";
+    let replies = gateways.say(client, commands);
+    let (_, exec) = replies.rsplit_once("+QUEUED ").expect("all were queued");
+    assert!(exec.starts_with("*3 :1"), "{exec:.100}");
+    assert_eq!(gateways.say(client, "GET {u}visits"), "$1 1");
 }
 
 #[test]

@@ -7,7 +7,7 @@ mod transactions;
 
 use std::collections::BTreeMap;
 
-use sunstar::base::{GroupId, NodeId, SLOT_COUNT, Slot, Time};
+use sunstar::base::{ClusterVersion, GroupId, NodeId, SLOT_COUNT, Slot, Time};
 use sunstar::placement::META;
 use sunstar::reactor::{GroupError, GroupOperation, Input, PlacementOperation};
 use sunstar::wire::client::{OperationKind, Outcome, Status};
@@ -358,20 +358,6 @@ fn a_group_with_lanes_keeps_what_every_lane_has() {
 }
 
 #[test]
-fn a_cluster_of_an_older_version_serves_at_once() {
-    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 3);
-    cluster.older.insert(NodeId(1));
-    cluster.restart_blank();
-    write(&mut cluster, A, KEY, b"0");
-    cluster.run_rounds(30);
-    cluster.crash_each(cluster.ids());
-    cluster.force(NodeId(1), &[META, A], &[]);
-    cluster.start(NodeId(1));
-    assert_eq!(Client::reader(1, A).get(&mut cluster, KEY).as_deref(), Some(&b"0"[..]));
-    assert_eq!(cluster.brief(NodeId(1))[0].version, 1);
-}
-
-#[test]
 fn survivors_that_missed_the_upgrade_are_reconciled_too() {
     let mut cluster = Cluster::new(6, 4, SEGMENT_BYTES, 4);
     cluster.older.insert(NodeId(6));
@@ -384,7 +370,8 @@ fn survivors_that_missed_the_upgrade_are_reconciled_too() {
     let taker = GroupId(4);
     cluster.governed(NodeId(1), &moving_to(taker));
     cluster.run_until(ROUNDS, |cluster| {
-        let is_upgraded = cluster.groups().iter().all(|(_, it)| it.version >= 4);
+        let is_upgraded =
+            cluster.groups().iter().all(|(_, it)| it.version == ClusterVersion::NEWEST.0);
         is_upgraded && servers(cluster) == [taker] && is_at_rest(cluster)
     });
     write(&mut cluster, taker, KEY, b"1");

@@ -1,6 +1,5 @@
-//! Replays the logs of cluster versions 1 to 8, which no program writes any more. `recorded/README.md` describes them.
-
-mod recorder;
+//! Replays and upgrades the logs of cluster versions 1 to 8, which no program writes any more. `recorded/README.md`
+//! describes them.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -15,17 +14,24 @@ use sunstar::reactor::{GroupStatus, Input};
 use sunstar::wal::SegmentId;
 use sunstar::wire::peer::{PeerBatchBuilder, PeerBody, PeerVersions};
 
-use super::cluster::{Cluster, N1, N2, N3, for_each_frame};
+use super::cluster::{Cluster, G1, N1, N2, N3, for_each_frame};
+use super::gateways::Gateways;
 
 const SEGMENT_BYTES: usize = 2 << 20;
 
 /// The node that was down when the others were stopped.
-pub(crate) const DEAD: NodeId = NodeId(4);
+const DEAD: NodeId = NodeId(4);
+
+/// The group whose members were changing to the first two nodes and the dead one.
+const CHANGING: GroupId = G1;
+
+/// A term after that of every recorded entry.
+const LATER_TERM: Term = Term(1_000);
 
 /// A time after the end of every recording.
 const LATER: Time = Time(Micros::from_secs(600).0);
 
-pub(crate) fn recorded_versions() -> impl Iterator<Item = ClusterVersion> {
+fn recorded_versions() -> impl Iterator<Item = ClusterVersion> {
     (1..=8).map(ClusterVersion)
 }
 
@@ -33,17 +39,10 @@ fn path_of(version: ClusterVersion, extension: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("recorded/{version}.{extension}"))
 }
 
-/// Returns four nodes that have never run. They take no snapshots, so that their logs stay whole.
-fn blank_cluster() -> Cluster {
-    let mut cluster = Cluster::new(4, 3, SEGMENT_BYTES, 1);
-    cluster.live_segments_max = 1_000;
-    cluster.before_the_first_start();
-    cluster
-}
-
 /// Returns the stopped cluster that was recorded at `version`.
-pub(crate) fn stopped_at(version: ClusterVersion) -> Cluster {
-    let mut cluster = blank_cluster();
+fn stopped_at(version: ClusterVersion) -> Cluster {
+    let mut cluster = Cluster::new(4, 3, SEGMENT_BYTES, 1);
+    cluster.before_the_first_start();
     cluster.now = LATER;
     let file = File::open(path_of(version, "tar.zst")).expect("it was recorded");
     let mut archive = tar::Archive::new(StreamingDecoder::new(file).expect("Zstandard"));
@@ -132,5 +131,59 @@ fn the_log_of_each_version_replays_to_the_state_that_it_had() {
             let states = states(&cluster);
             assert!(states.iter().any(|it| it == line), "{line} is not among {states:#?}");
         }
+        assert_eq!(cluster.reactor(N3).cluster_version(), None, "version {version} is served");
     }
+}
+
+/// The client asks from the first moment on. Whatever an old version executed would be refused or wrong: version 4 has
+/// no `HSETEX`, and the keys of the sum are in all groups.
+#[test]
+fn each_version_is_raised_without_its_dead_node_and_finishes_what_was_under_way() {
+    for version in recorded_versions() {
+        let mut cluster = stopped_at(version);
+        cluster.start_each([N1, N2, N3]);
+        let (mut gateways, client) =
+            Gateways::before(cluster, true, ClusterVersion::NEWEST).committing().with_client();
+        assert_eq!(gateways.say(client, "HSETEX new EX 9 FIELDS 1 f v"), ":1", "version {version}");
+        gateways.update_view_after(5_000);
+        let tag = if version.replay_rules().has_holds() { "" } else { "{bank}" };
+        let sum = format!(
+            "EVAL \"local sum = 0 for i = 0, 9 do sum = sum + (redis.call('get', '{tag}account' .. i) or 0) end \
+             for i = 0, 199 do sum = sum + redis.call('get', 'kept' .. i) end return sum\" 0"
+        );
+        assert_eq!(gateways.say(client, &sum), ":19900", "version {version}");
+
+        let cluster = &mut gateways.cluster;
+        cluster.start(DEAD);
+        let map = cluster.map_of(N1);
+        cluster.assert_agree_once(20_000, |cluster| {
+            let groups = cluster.groups();
+            let is_done = groups.iter().all(|(_, it)| {
+                it.version == ClusterVersion::NEWEST.0
+                    && it.slots == map.owned_slots(it.group).len()
+                    && it.arriving + it.leaving == 0
+            });
+            is_done && cluster.holders(CHANGING) == [N1, N2, DEAD] && cluster.is_settled()
+        });
+    }
+}
+
+/// The fourth node is up, but its only message says that it knows no later version than 8.
+#[test]
+fn a_node_of_an_older_release_holds_nothing_up() {
+    let mut cluster = stopped_at(ClusterVersion::EIGHTH);
+    cluster.start_each([N1, N2, N3, DEAD]);
+    cluster.cut_off(DEAD, [N1, N2, N3]);
+    for node in [N1, N2, N3] {
+        send_heartbeat(
+            &mut cluster,
+            [DEAD, node],
+            ClusterVersion::EIGHTH,
+            (GroupId(3), LATER_TERM),
+            Index::ZERO,
+        );
+    }
+    cluster.run_until(5_000, |it| it.reactor(N1).cluster_version() == Some(ClusterVersion::NEWEST));
+    let terms = cluster.groups().into_iter().map(|(_, it)| it.term);
+    assert!(terms.max() < Some(LATER_TERM), "its heartbeat was taken");
 }

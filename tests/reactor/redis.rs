@@ -28,7 +28,6 @@ mod eviction;
 mod feed_memory;
 mod feed_readers;
 mod fields;
-mod fourth_version;
 mod growth;
 mod histories;
 mod leaving;

@@ -104,20 +104,15 @@ fn long_messages_of_clients_and_scripts_keep_their_place() {
 }
 
 #[test]
-fn a_long_message_needs_version_4_and_long_names_are_refused() {
-    let long = "x".repeat(7 << 20);
-    for (version, command, error) in [
-        (ClusterVersion::THIRD, ["PUBLISH", "a", &long], "needs cluster version 4"),
-        (ClusterVersion::FOURTH, ["PUBLISH", &long, "a"], "the names of the channels exceed"),
-    ] {
-        let mut gateways = Gateways::of_version(3, true, version);
-        // A gateway that has just started assumes the version that the nodes' binaries support.
-        gateways.first.set_cluster_version(ClusterVersion::FOURTH);
-        gateways.connect(WRITER.0);
-        gateways.ask_with(WRITER, &command);
-        let reply = gateways.say(WRITER, "PUBLISH a b");
-        assert!(reply.contains(error) && reply.ends_with(" :0"), "{reply}");
-    }
+fn long_names_are_refused() {
+    let mut gateways = Gateways::new(3, true);
+    gateways.connect(WRITER.0);
+    gateways.ask_with(WRITER, &["PUBLISH", &"x".repeat(7 << 20), "a"]);
+    let reply = gateways.say(WRITER, "PUBLISH a b");
+    assert!(
+        reply.contains("the names of the channels exceed") && reply.ends_with(" :0"),
+        "{reply}"
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use sunstar::acl::{Acl, Edit, LoginPolicy};
-use sunstar::base::{ClusterVersion, Freshness, GroupId, Slot, UserTable};
+use sunstar::base::{Freshness, GroupId, Slot, UserTable};
 use sunstar::resp::has_subcommands;
 
 use super::gateways::Gateways;
@@ -129,21 +129,19 @@ const LENGTH: &str = "return redis.call('llen', KEYS[1])";
 
 #[test]
 fn a_source_goes_to_each_group_once_and_pipelines_keep_their_order() {
-    for (version, expected) in [(ClusterVersion::FOURTH, [3, 0]), (ClusterVersion::THIRD, [6, 6])] {
-        let mut gateways = Gateways::of_version(3, true, version);
-        let (push, length) = (load(&mut gateways, PUSH), load(&mut gateways, LENGTH));
-        sources_sent(&mut gateways);
-        let lines = format!(
+    let mut gateways = Gateways::new(3, true);
+    let (push, length) = (load(&mut gateways, PUSH), load(&mut gateways, LENGTH));
+    sources_sent(&mut gateways);
+    let lines = format!(
             "1 RPUSH $a 0; EVALSHA {push} 1 $a 1; RPUSH $a 2; EVALSHA {push} 1 $b 1; EVALSHA {push} 1 $a 3 => :1 :2 :3 :1 :4
              2 LLEN $b; EVALSHA_RO {length} 1 $a; LLEN $a; EVALSHA_RO {length} 1 $b => :1 :4 :4 :1
              1 EVALSHA {push} 1 $z 1; LPOP $a 9; DEL $b; DEL $z => :1 *4 $1 0 $1 1 $1 2 $1 3 :1 :1"
         );
-        for expected in expected {
-            play(&mut gateways, &lines);
-            assert_eq!(sources_sent(&mut gateways), expected, "version {version}");
-        }
-        gateways.cluster.assert_replicas_agree();
+    for expected in [3, 0] {
+        play(&mut gateways, &lines);
+        assert_eq!(sources_sent(&mut gateways), expected);
     }
+    gateways.cluster.assert_replicas_agree();
 }
 
 #[test]
@@ -206,17 +204,6 @@ fn a_source_outlives_a_leader_and_follows_a_slot() {
     play(&mut gateways, &lines[2]);
     assert_eq!(sources_sent(&mut gateways), 1);
     gateways.cluster.assert_replicas_agree();
-}
-
-#[test]
-fn a_call_by_name_waits_until_its_group_knows_names() {
-    let mut gateways = Gateways::of_version(3, true, ClusterVersion::THIRD);
-    let push = load(&mut gateways, PUSH);
-    gateways.first.set_cluster_version(ClusterVersion::FOURTH);
-    let client = gateways.connect(1);
-    assert_eq!(gateways.say_briefly(client, &format!("EVALSHA {push} 1 k 1\r\nRPUSH k 2")), "");
-    gateways.cluster.hold_version(ClusterVersion::FOURTH);
-    assert_eq!(gateways.hear_all(client), ":1 :2");
 }
 
 #[test]

@@ -107,7 +107,7 @@ const TOUCHING: &str = "
 fn newest(forward: bool) -> Gateways {
     let mut gateways = Gateways::new(1, forward);
     gateways.cluster.run_until(2_000, |cluster| {
-        cluster.reactor(NodeId(1)).cluster_version() == ClusterVersion::NEWEST
+        cluster.reactor(NodeId(1)).cluster_version() == Some(ClusterVersion::NEWEST)
     });
     // Each group must also commit the version to its log.
     gateways.pass(100);

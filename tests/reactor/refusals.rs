@@ -24,7 +24,7 @@ struct Setting {
 }
 
 impl Setting {
-    /// Starts the node. If `older` names it, it stays at the first cluster version.
+    /// Starts the node. If `older` names it, it stays at the oldest cluster version that is served.
     fn new(seed: u64, older: Option<NodeId>) -> Self {
         let mut cluster = Cluster::new(1, 2, 256 << 10, seed);
         cluster.older.extend(older);

@@ -136,7 +136,7 @@ fn refusals_say_why() {
 
 fn at_the_newest_version(mut cluster: Cluster) -> Cluster {
     cluster.run_until(5_000, |cluster| {
-        let is_newest = |id| cluster.reactor(id).cluster_version() == ClusterVersion::NEWEST;
+        let is_newest = |id| cluster.reactor(id).cluster_version() == Some(ClusterVersion::NEWEST);
         cluster.ids().into_iter().all(is_newest) && cluster.is_settled()
     });
     cluster

@@ -1,6 +1,6 @@
 //! Tests the loss of two spare nodes that were the majority of an idle group, while three other nodes hold all keys.
 
-use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId};
+use sunstar::base::{Freshness, GroupId, NodeId};
 use sunstar::reactor::{
     GroupError, GroupOperation, GroupStatus, Input, PlacementOperation, readiness_replicas,
 };
@@ -15,12 +15,11 @@ const SPARES: [NodeId; 2] = [NodeId(4), NodeId(5)];
 /// More rounds than a group takes to count as stranded.
 const LONG: usize = 4_000;
 
-/// A cluster at `version` in which g1 is on the holders, and g2 on n1 and the spares. Slot 0 belongs to `owner`, and
+/// A cluster in which g1 is on the holders, and g2 on n1 and the spares. Slot 0 belongs to `owner`, and
 /// all others to g1.
-fn cluster(version: ClusterVersion, owner: GroupId) -> Cluster {
+fn cluster(owner: GroupId) -> Cluster {
     let mut cluster = Cluster::new(3, 2, 1 << 20, 1);
-    cluster.step(N1, Input::CapClusterVersion { version_max: version });
-    cluster.run_until(LONG, |it| it.reactor(N1).cluster_version() == version);
+    cluster.run_until(LONG, |it| it.reactor(N1).cluster_version().is_some());
     cluster.governed(N1, &PlacementOperation::Move { slots: vec![(1, 16_383)], to: G1 });
     cluster.governed(N1, &PlacementOperation::Move { slots: vec![(0, 0)], to: owner });
     for node in SPARES {
@@ -70,7 +69,7 @@ fn groups(cluster: &Cluster) -> Vec<u32> {
 
 #[test]
 fn lost_spares_hold_up_nothing_and_delete_their_replicas_if_they_return() {
-    let mut cluster = cluster(ClusterVersion::NEWEST, G1);
+    let mut cluster = cluster(G1);
     lose_spares(&mut cluster);
     assert_eq!((cluster.leader(G2), unready(&cluster)), (None, vec![]));
     change(&mut cluster, N1, 7);
@@ -97,7 +96,7 @@ fn lost_spares_hold_up_nothing_and_delete_their_replicas_if_they_return() {
 
 #[test]
 fn a_group_that_has_yet_to_give_a_slot_away_is_waited_for() {
-    let mut cluster = cluster(ClusterVersion::NEWEST, G2);
+    let mut cluster = cluster(G2);
     lose_spares(&mut cluster);
     cluster.governed(N1, &PlacementOperation::Move { slots: vec![(0, 0)], to: G1 });
     drain_spares(&mut cluster);
@@ -111,7 +110,7 @@ fn a_group_that_has_yet_to_give_a_slot_away_is_waited_for() {
 
 #[test]
 fn a_change_just_after_a_restart_gives_a_stranded_group_no_slots() {
-    let mut cluster = cluster(ClusterVersion::NEWEST, G1);
+    let mut cluster = cluster(G1);
     cluster.crash_each(SPARES.into_iter().chain(HOLDERS));
     for node in HOLDERS {
         cluster.start(node);
@@ -134,7 +133,7 @@ fn repair_replaces_a_stranded_group_unless_it_is_paused() {
         paused: Some(paused),
         leader_zone: None,
     };
-    let mut cluster = cluster(ClusterVersion::SIXTH, G1);
+    let mut cluster = cluster(G1);
     cluster.governed(N1, &policy(true));
     lose_spares(&mut cluster);
     assert!(view(&mut cluster, 1).groups[1].stranded);
@@ -143,22 +142,8 @@ fn repair_replaces_a_stranded_group_unless_it_is_paused() {
 }
 
 #[test]
-fn an_upgrade_from_version_5_ends_once_lost_spares_are_removed() {
-    let mut cluster = cluster(ClusterVersion::FIFTH, G1);
-    lose_spares(&mut cluster);
-    cluster.restart_each(HOLDERS);
-    drain_spares(&mut cluster);
-    for node in SPARES {
-        cluster.governed(N1, &PlacementOperation::RemoveNode { node });
-    }
-    cluster.run_until(LONG, |it| it.reactor(N1).cluster_version() == ClusterVersion::NEWEST);
-    cluster.run_rounds(31_000);
-    assert_eq!(groups(&cluster), [1, 3]);
-}
-
-#[test]
 fn a_group_whose_voters_are_lost_gets_no_slots_although_the_map_names_live_members() {
-    let mut cluster = cluster(ClusterVersion::NEWEST, G2);
+    let mut cluster = cluster(G2);
     lose_spares(&mut cluster);
     drain_spares(&mut cluster);
     let leader = cluster.await_leader(LONG, GroupId(0));

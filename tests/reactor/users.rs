@@ -1,6 +1,6 @@
 //! Changes of users under crashes, cuts, lost messages and full disks.
 
-use sunstar::base::{ClusterVersion, Freshness, NodeId, UserTable};
+use sunstar::base::{Freshness, NodeId, UserTable};
 use sunstar::reactor::{AdminAnswer, AdminOutcome, GroupError, Input, MasterRequest};
 
 use super::cluster::{Cluster, Faults};
@@ -8,7 +8,7 @@ use super::cluster::{Cluster, Faults};
 fn cluster(nodes: u64, seed: u64) -> Cluster {
     let mut cluster = Cluster::new(nodes, 3, 256 << 10, seed);
     cluster.run_until(5_000, |it| {
-        it.ids().iter().all(|&id| it.reactor(id).cluster_version() >= ClusterVersion::THIRD)
+        it.ids().iter().all(|&id| it.reactor(id).cluster_version().is_some())
     });
     cluster
 }
@@ -109,15 +109,4 @@ fn a_lone_node_that_has_lost_the_file_waits_for_its_log() {
     cluster.start(node);
     cluster.run_until(1_000, all_agree);
     assert_eq!(cluster.users[&node].0.bytes, [7]);
-}
-
-#[test]
-fn users_wait_until_every_node_knows_them() {
-    let mut cluster = Cluster::new(3, 1, 256 << 10, 1);
-    cluster.older.insert(NodeId(3));
-    cluster.restart_all();
-    cluster.run_rounds(1_000);
-    change(&mut cluster, NodeId(1), 7);
-    cluster.run_until(100, |it| answers(it) == [(7, Err(GroupError::NotReady))]);
-    assert!(all_agree(&mut cluster));
 }

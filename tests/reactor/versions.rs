@@ -38,7 +38,8 @@ fn started_by_an_older_program(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(3, 2, 8 << 20, seed);
     cluster.older = (1..=3).map(NodeId).collect();
     cluster.restart_blank();
-    cluster.led_within(ROUNDS, 1)
+    await_version(&mut cluster, ClusterVersion::OLDEST_SERVED);
+    cluster
 }
 
 #[test]
@@ -72,7 +73,7 @@ fn a_version_waits_for_the_last_node() {
     let mut length = 0;
     let steps = [(1, false), (2, false), (1, true), (1, false), (3, false)];
     for (step, (node, is_older)) in steps.into_iter().enumerate() {
-        assert_eq!(versions(&cluster), [ClusterVersion::FIRST.0], "before step {step}");
+        assert_eq!(versions(&cluster), [ClusterVersion::OLDEST_SERVED.0], "before step {step}");
         for _ in 0..20 {
             length += 1;
             let answer = client.write(&mut cluster, OperationKind::Append, &key, b"x");
@@ -94,7 +95,7 @@ fn a_node_that_is_down_is_waited_for() {
     exchange(&mut cluster, NodeId(1), false);
     exchange(&mut cluster, NodeId(2), false);
     cluster.run_rounds(2_000);
-    assert_eq!(versions(&cluster), [ClusterVersion::FIRST.0]);
+    assert_eq!(versions(&cluster), [ClusterVersion::OLDEST_SERVED.0]);
     cluster.older.clear();
     cluster.start(NodeId(3));
     await_version(&mut cluster, ClusterVersion::NEWEST);
@@ -106,10 +107,9 @@ fn await_serving_at(cluster: &mut Cluster, version: ClusterVersion) {
     cluster.run_until(ROUNDS, |cluster| {
         let running = cluster.ids().into_iter().filter(|&id| cluster.is_up(id));
         let waiting = running.filter(|&id| {
-            let reactor = cluster.reactor(id);
-            let waits = reactor.awaited_version(cluster.now).is_some();
-            assert!(waits || reactor.cluster_version() == version, "{id} is not at {version}");
-            waits
+            let served = cluster.reactor(id).cluster_version();
+            assert!(served.is_none_or(|it| it == version), "{id} is not at {version}");
+            served.is_none()
         });
         waiting.count() == 0
     });
@@ -118,9 +118,8 @@ fn await_serving_at(cluster: &mut Cluster, version: ClusterVersion) {
 /// The snapshots have one version and the logs the next. The fourth node has no replica, and the first stays down.
 #[test]
 fn a_restarted_node_serves_only_once_it_knows_the_version() {
-    use ClusterVersion as V;
-    let upgrades = [(V::FIRST, V::NEWEST), (V::FIFTH, V::NEWEST), (V::FOURTH, V::FIFTH)];
-    for (in_snapshots, in_logs) in upgrades {
+    let in_snapshots = ClusterVersion::OLDEST_SERVED;
+    for in_logs in [in_snapshots, ClusterVersion::NEWEST] {
         let mut cluster = Cluster::new(4, 1, 128 << 10, 8);
         cluster.hold_version(in_snapshots);
         await_version(&mut cluster, in_snapshots);
@@ -169,27 +168,15 @@ fn an_idle_cluster_takes_up_a_version_that_is_held_back_no_longer() {
     let mut cluster = started_by_an_older_program(6);
     for id in cluster.ids() {
         cluster.run_rounds(1_000);
-        assert_eq!(versions(&cluster), [ClusterVersion::FIRST.0]);
+        assert_eq!(versions(&cluster), [ClusterVersion::OLDEST_SERVED.0]);
         cluster.step(id, Input::CapClusterVersion { version_max: ClusterVersion::NEWEST });
     }
     await_version(&mut cluster, ClusterVersion::NEWEST);
 }
 
-#[test]
-fn the_first_version_keeps_the_epochs_it_needs_and_may_end_in_the_middle_of_a_move() {
-    let mut cluster = started_by_an_older_program(5);
-    cluster.run_rounds(500);
-    let refusal = scatter(&mut cluster).expect("more than the history holds");
-    assert!(refusal.message.contains("oldest epoch"), "{refusal:?}");
-    cluster.hold_version(ClusterVersion::NEWEST);
-    cluster.run_until(500, |cluster| versions(cluster) == [ClusterVersion::NEWEST.0]);
-    assert!(cluster.groups().iter().any(|(_, status)| status.arriving > 0), "nothing moves");
-    await_newest_map(&mut cluster);
-}
-
 /// No peer sends to a core without replicas, and no log entry repeats a version that a snapshot already has.
 #[test]
-fn a_core_without_replicas_splits_nothing_and_hears_the_version_from_its_neighbour() {
+fn a_core_without_replicas_serves_nothing_until_it_hears_the_version_from_its_neighbour() {
     let (node, informed, idle) = (NodeId(1), CoreId(1), CoreId(2));
     let mut cluster = Cluster::new(3, 1, 128 << 10, 8);
     await_version(&mut cluster, ClusterVersion::NEWEST);
@@ -199,28 +186,11 @@ fn a_core_without_replicas_splits_nothing_and_hears_the_version_from_its_neighbo
     let (now, mut effects) = (cluster.now, Effects::default());
     let mut reactor = cluster.start_core(node, idle, Recovered::default());
     reactor.finish_turn(now, &mut Effects::default());
-    assert_eq!(reactor.supports_atomic_commit(now), None);
+    assert_eq!(reactor.cluster_version(), None);
     let found = cluster.found(node).expect("undamaged");
     cluster.start_core(node, informed, found).finish_turn(now, &mut effects);
     for sent in effects.core_sends.into_iter().filter(|it| it.to == idle) {
         reactor.step(now, Input::CoreMessage { from: informed, message: sent.message });
     }
-    assert_eq!(reactor.cluster_version(), ClusterVersion::NEWEST);
-    assert_eq!(reactor.supports_atomic_commit(now), Some(true));
-}
-
-#[test]
-fn a_node_without_replicas_splits_only_once_it_has_met_an_older_program() {
-    for is_older in [true, false] {
-        let (mut cluster, spare) = (Cluster::new(4, 1, 8 << 20, 9), NodeId(4));
-        cluster.older.extend(is_older.then_some(NodeId(1)));
-        cluster.restart_blank();
-        let advice = |cluster: &Cluster| cluster.reactor(spare).supports_atomic_commit(cluster.now);
-        cluster.await_led(ROUNDS, 1);
-        assert!(cluster.replicas(spare).is_empty());
-        cluster.restart(spare);
-        assert_eq!(advice(&cluster), None);
-        cluster.run_until(ROUNDS, |cluster| advice(cluster).is_some());
-        assert_eq!(advice(&cluster), Some(!is_older));
-    }
+    assert_eq!(reactor.cluster_version(), Some(ClusterVersion::NEWEST));
 }

@@ -25,13 +25,10 @@ use crate::api::{Evidence, Options};
 
 /// The state shared by all per-group channels of one client.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(super) struct SharedState {
     pub(super) options: Options,
     /// Whether time during which a group reports being busy is excluded from `operation_timeout`.
     pub(super) waits_while_busy: bool,
-    /// Whether to flag the writes in a frame that depend on the write before them, so that the group keeps their order.
-    pub(super) flags_chained_writes: bool,
     /// Whether all writes for a group go to one of its leaders.
     pub(super) writes_to_one_leader: bool,
     /// The number of reads in a frame from which on a speculative one begins another frame.
@@ -126,7 +123,6 @@ impl SharedState {
             random: fastrand::Rng::with_seed(seed),
             options,
             waits_while_busy: false,
-            flags_chained_writes: true,
             writes_to_one_leader: false,
             speculative_frame_reads_max: usize::MAX,
             session_owner: None,

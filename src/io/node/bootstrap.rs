@@ -123,7 +123,7 @@ fn config_for_cluster(
     let new_cluster = NewCluster {
         nodes: config.shard_map.nodes.clone(),
         group_count: config.initial_groups,
-        random_id_bits: config.cluster_version_max.rules().draws_identity().then_some(random),
+        random_id_bits: random,
     };
     let found = bootstrap
         .cluster_for_start_mode(origin, new_cluster, decode_map)

@@ -196,7 +196,6 @@ impl Core {
             incarnation: self.node.superblock.incarnation,
             version: env!("CARGO_PKG_VERSION"),
             smp: config.core_count(),
-            version_at_hand: self.reactor.expected_cluster_version(self.node.clock.now()),
             uptime_s: self.node.clock.uptime_seconds(),
             epoch: map.epoch,
             removed: map.node(config.node).is_none(),

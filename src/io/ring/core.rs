@@ -121,7 +121,7 @@ impl Core {
         node: Arc<StateSharedByCores>,
         parts: CoreParts,
     ) -> io::Result<Self> {
-        let CoreParts { mut reactor, mut ring, mesh, disk, listeners, peer_incarnations } = parts;
+        let CoreParts { reactor, mut ring, mesh, disk, listeners, peer_incarnations } = parts;
         let (config, notifier) = (&node.config, node.notifier(id));
         let map = Rc::new(config.shard_map.clone());
         let resp = config.resp.as_ref();
@@ -146,7 +146,6 @@ impl Core {
         // Nobody gets in before the reactor's first turn has reported the users.
         peering
             .set_secrets(node.clock.now(), PeerSecrets { is_required: true, ..Default::default() });
-        reactor.set_has_random_cluster_id(peering.has_random_cluster_id());
         mesh.register_ring(&ring)?;
         let mut read_buffer = AlignedBuf::new();
         read_buffer.resize(SOCKET_READ_BYTES);
@@ -230,7 +229,6 @@ impl Core {
             other_nodes: self.peering.nodes().len() as u64,
             remote_cores: self.peering.nodes().values().map(|it| cores_of(it.core_count)).sum(),
             group_count: self.peering.map().groups.len() as u64,
-            connects_per_node: self.reactor.cluster_version().rules().relays_hang_ups(),
             is_on_glommio: config.io_backend.is_glommio(),
         };
         FdBudget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), size)

@@ -48,8 +48,6 @@ pub(super) struct ClusterSize {
     /// The cores of all other nodes together.
     pub(super) remote_cores: u64,
     pub(super) group_count: u64,
-    /// Whether gateways have two connections to each node, rather than one to each core.
-    pub(super) connects_per_node: bool,
     pub(super) is_on_glommio: bool,
 }
 
@@ -81,7 +79,7 @@ impl FdBudget {
         let links =
             JOINING_NODE_FDS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + group_count);
         let direct = cores * remote_cores.min(group_count) + remote_cores * cores.min(group_count);
-        let forwards = if size.connects_per_node { direct.min(2 * ends) } else { direct };
+        let forwards = direct.min(2 * ends);
         let files = (FILE_FDS_PER_NODE + FILE_FDS_PER_CORE * cores + executors).min(spare / 4);
         let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTION_COUNT.min(spare / 16));
         let shared = spare - files - peers - admin;
@@ -174,7 +172,6 @@ mod tests {
         other_nodes: 2,
         remote_cores: 12,
         group_count: 18,
-        connects_per_node: true,
         is_on_glommio: false,
     };
 
@@ -199,8 +196,6 @@ mod tests {
         let large =
             ClusterSize { local_cores, other_nodes, remote_cores, group_count, ..CLUSTER_SIZE };
         assert!(FdBudget::new(65_536, large).client_fds_max > 50_000);
-        let per_core = ClusterSize { connects_per_node: false, ..large };
-        assert!(FdBudget::new(65_536, per_core).client_fds_max < 25_000);
     }
 
     #[test]

@@ -122,13 +122,12 @@ impl Core {
             self.peering.map().nodes.iter().map(|it| (it.id, it.client_address.clone())).collect();
         let acl = self.auth.acl.borrow();
         let (name, key) = acl.node_credentials();
-        let has_settings = self.reactor.cluster_version().rules().has_settings();
         BackupSource {
             cluster: self.node.config.cluster,
             client_addresses,
             credentials: Credentials::new(name, &key[..]),
             tls: self.auth.security.outbound_tls().cloned(),
-            users_and_settings: UsersAndSettings::from_user_table(acl.users(), has_settings),
+            users_and_settings: UsersAndSettings::from_user_table(acl.users()),
             backup_rate: self.node.config.backup_rate,
             backup_key_file: self.node.config.backup_key_file.clone(),
         }

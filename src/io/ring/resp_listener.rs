@@ -33,8 +33,6 @@ const VIEW_TTL_PER_GROUP: Micros = Micros(50);
 pub(super) struct RespListener {
     pub(super) transport: Transport<Token>,
     core: usize,
-    /// Whether cross-group commands should be atomic, if the cluster version supports that.
-    is_cross_group_atomic: bool,
     stats_updated_at: Time,
     /// The earliest next refresh of the gateway's cluster view, unless the map changes first.
     next_view_refresh: Time,
@@ -88,9 +86,7 @@ impl RespListener {
             transport.gateway.add_plain_listener(listener.addr);
         }
         // Clients wait until the first tick brings the version.
-        transport
-            .gateway
-            .follow_cluster_version(ClusterVersion::default(), Some(ClusterVersion::NEWEST));
+        transport.gateway.set_rules(None);
         transport.gateway.set_acl(&auth.acl);
         transport.gateway.set_size_limits(resp.argument_bytes_max, resp.command_bytes_max);
         match resp.cross_group {
@@ -104,7 +100,6 @@ impl RespListener {
         Self {
             transport,
             core: core.into(),
-            is_cross_group_atomic: resp.cross_group == CrossGroupMode::Atomic,
             stats_updated_at: Time(0),
             next_view_refresh: Time(0),
             is_view_stale: true,
@@ -143,12 +138,7 @@ impl RespListener {
             let stats = node_stats(node);
             gateway.update_topology(TopologyView { stats, ..gateway.topology().clone() });
         }
-        gateway.follow_cluster_version(reactor.cluster_version(), reactor.awaited_version(now));
-        match reactor.supports_atomic_commit(now).filter(|_| self.is_cross_group_atomic) {
-            Some(true) => gateway.enable_cross_group_txns(),
-            Some(false) => gateway.disable_cross_group_txns(),
-            None => {}
-        }
+        gateway.set_rules(reactor.cluster_version().map(ClusterVersion::rules));
         let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
         let other_bytes =
             others.clone().map(|(_, core)| core.large_buffer_bytes.load(Ordering::Relaxed)).sum();

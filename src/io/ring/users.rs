@@ -7,7 +7,7 @@ use sunstar_admin::{AuthError, AuthRequest, Query, Responder, UnappliedSetting};
 use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_client::Credentials;
 use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
-use sunstar_resp::{Gateway, invalid_settings};
+use sunstar_resp::invalid_settings;
 
 use super::authentication::UserEditOrigin;
 use super::core::Core;
@@ -161,13 +161,8 @@ impl Core {
 
     /// Sends the user table editor's proposals to the shard master, and its results to the requesters. Runs on core 0.
     pub(super) fn drive_user_editor(&mut self) {
-        if self.reactor.cluster_version().rules().proves_peers() {
+        if self.reactor.cluster_version().is_some_and(|it| it.rules().proves_peers()) {
             self.auth.user_editor.store_cluster_key(&self.auth.acl.borrow(), self.now);
-        }
-        let gateway = self.gateway.as_ref().map(|listener| &listener.transport.gateway);
-        if let Some(settings) = gateway.and_then(Gateway::keyspace_events_to_store) {
-            let acl = self.auth.acl.borrow();
-            self.auth.user_editor.store_unstored_settings(settings, &acl, self.now);
         }
         loop {
             let output = self.auth.user_editor.poll(&self.auth.acl.borrow(), self.now);

@@ -7,7 +7,7 @@
 //! That size stands for `--memory`, and bounds data and working memory together. A [`DataLimit`] stands for `maxmemory`,
 //! and bounds only data.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_store::allocation::ONE_BYTE_GROWTH_MAX;
 use sunstar_store::slots::{Evictable, SlotTables};
 
@@ -220,7 +220,7 @@ impl MemoryBudget {
     }
 
     /// Returns the size to which the histories of feeds may grow the tables. They leave half of the reserve to commands.
-    pub(crate) const fn feed_bytes_max(&self, rules: Rules) -> u64 {
+    pub(crate) const fn feed_bytes_max(&self, rules: ReplayRules) -> u64 {
         // Earlier versions took an allowance far below the state for a new leader's, which says nothing about free memory.
         let used = self.bytes_used_at_command_start + self.overhead_bytes;
         let is_outdated = used > self.bytes_max.saturating_add(self.bookkeeping_reserve_bytes);
@@ -310,7 +310,8 @@ mod tests {
         let feed_bytes_max = |version: ClusterVersion, used, is_hard| {
             let allowance = Allowance { bytes_max: 64 << 20, is_hard };
             let budget = MemoryBudget::new(allowance, &Limits::default(), used, 0);
-            MemoryBudget { is_last_attempt: is_hard, ..budget }.feed_bytes_max(version.rules())
+            MemoryBudget { is_last_attempt: is_hard, ..budget }
+                .feed_bytes_max(version.replay_rules())
         };
         let [old, new] = [ClusterVersion::EIGHTH, ClusterVersion::NINTH];
         let bound = feed_bytes_max(old, 0, false);

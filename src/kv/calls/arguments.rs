@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, Range};
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_commands::{Access, Command, Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_txn::envelope::CallArgs;
@@ -132,7 +132,7 @@ pub(crate) fn parse_pop_count(words: &[&[u8]]) -> Outcome<Option<usize>> {
 pub(crate) fn is_novalues_or_noscores(
     word: &[u8],
     scanned: Option<Kind>,
-    rules: Rules,
+    rules: ReplayRules,
 ) -> Outcome<bool> {
     let (kind, error) = match word {
         _ if !rules.has_newer_options() => return Ok(false),

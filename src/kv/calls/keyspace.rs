@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
-use sunstar_base::{GroupId, Rules, Slot, sources};
+use sunstar_base::{GroupId, ReplayRules, Slot, sources};
 use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
@@ -319,7 +319,7 @@ impl<'a> Keyspace<'a> {
 
     /// Returns the behaviours that the current cluster version enables.
     #[inline]
-    pub(crate) fn rules(&self) -> Rules {
+    pub(crate) fn rules(&self) -> ReplayRules {
         self.tables().log_context().rules
     }
 

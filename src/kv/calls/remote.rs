@@ -16,7 +16,7 @@ use sunstar_txn::encoding::{take_argument, take_slot, take_word};
 use sunstar_txn::{Keepers, SlotRanges};
 
 use super::failure::{Outcome, limit_error, static_limit_error};
-use super::legacy::ScriptReplyPredictor;
+use super::replay::ScriptReplyPredictor;
 
 /// Starts a participant's reply in two-phase commit if its command exceeded a limit. The error message follows.
 pub(crate) const LIMIT_ERROR_TAG: u8 = 0;

@@ -3,7 +3,7 @@
 //! Metering is cooperative: a command calls [`check_work_limits`] in each loop whose length is bounded by neither its arguments nor
 //! its reply. The limits on elements and bytes bound the memory of intermediate results.
 
-use sunstar_base::{Rules, glob};
+use sunstar_base::{ReplayRules, glob};
 use sunstar_meter as meter;
 use sunstar_meter::CommandWorkLimits;
 use sunstar_store::collection::Collection;
@@ -41,7 +41,7 @@ const COMMAND_WORK_LIMITS: CommandWorkLimits = CommandWorkLimits {
 };
 
 #[inline]
-pub(crate) const fn command_work_limits(rules: Rules) -> &'static CommandWorkLimits {
+pub(crate) const fn command_work_limits(rules: ReplayRules) -> &'static CommandWorkLimits {
     if rules.meters_all_bytes() {
         &COMMAND_WORK_LIMITS
     } else if rules.meters_calls() {

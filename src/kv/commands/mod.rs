@@ -31,7 +31,6 @@ mod geo;
 mod hyperloglog;
 mod keys;
 mod keyspace;
-pub(crate) mod legacy;
 pub(crate) mod load_backup;
 pub(crate) mod native;
 mod notifications;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
-use sunstar_base::{GroupId, Index, Rules, Sequence, SessionId, Slot, sources};
+use sunstar_base::{GroupId, Index, ReplayRules, Sequence, SessionId, Slot, sources};
 use sunstar_store::allocation::ONE_BYTE_GROWTH_MAX;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{AccessKind, Lookahead};
@@ -45,7 +45,7 @@ pub struct Batch<'a> {
     pub(super) log_index: Index,
     group: GroupId,
     /// The version-dependent behaviours with which the log entry is applied.
-    rules: Rules,
+    rules: ReplayRules,
     memory_limits: &'a mut EntryMemoryLimits,
     limits: &'a Limits,
     /// The bytes of sessions and metadata when the batch began.
@@ -82,7 +82,7 @@ impl Machine {
         lowest_awaited: Sequence,
     ) -> Result<Batch<'_>, SessionError> {
         let AppliedEntry { index, timestamp, cluster_version, .. } = self.applied;
-        let rules = cluster_version.rules();
+        let rules = cluster_version.replay_rules();
         let Dataset { sessions, state } =
             self.dataset.as_deref_mut().expect(CALL_SUSPENDED_PANIC_TEXT);
         let (session_bytes, metadata) =

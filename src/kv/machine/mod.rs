@@ -17,8 +17,8 @@ use std::cell::Cell;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
 use sunstar_base::{
-    Bytes, ClusterVersion, GroupId, Index, Rules, SessionId, SessionOwner, Slot, SlotSet, Term,
-    WallTime,
+    Bytes, ClusterVersion, GroupId, Index, ReplayRules, SessionId, SessionOwner, Slot, SlotSet,
+    Term, WallTime,
 };
 use sunstar_commands::rights::RESTORE_MARKER;
 use sunstar_store::encoding::content_hash;
@@ -194,8 +194,8 @@ impl Machine {
 
     /// Returns the cluster version's rules under which the next log entry is applied.
     #[inline]
-    pub const fn rules(&self) -> Rules {
-        self.applied.cluster_version.rules()
+    pub const fn rules(&self) -> ReplayRules {
+        self.applied.cluster_version.replay_rules()
     }
 
     /// Raises the cluster version to at least `version` for the following log entries.

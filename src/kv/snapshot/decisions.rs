@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{Rules, Slot};
+use sunstar_base::{ReplayRules, Slot};
 use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::LogEntryContext;
@@ -136,7 +136,8 @@ impl CommitDecisions {
             return;
         }
         let mut state = State::new(&[slot].into_iter().collect());
-        let log_context = LogEntryContext { rules: Rules::NEWEST, ..LogEntryContext::default() };
+        let log_context =
+            LogEntryContext { rules: ReplayRules::NEWEST, ..LogEntryContext::default() };
         state.tables.set_log_context(log_context);
         for entry in content.key_table().entries() {
             state.tables.raw_cursor(slot, entry.name()).copy_value_from(entry, 0, entry.expiry());

@@ -189,7 +189,7 @@ impl Snapshot {
             cluster_version,
             wall_clock_offset_us,
         } = self.last_applied;
-        let is_first = !cluster_version.rules().stores_cluster_version();
+        let is_first = !cluster_version.replay_rules().stores_cluster_version();
         let format = if is_first { CLUSTER_V1_FORMAT } else { FORMAT_VERSION };
         out.extend_from_slice(&format.to_le_bytes());
         out.extend_from_slice(&self.group.0.to_le_bytes());

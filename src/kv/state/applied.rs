@@ -36,7 +36,7 @@ impl AppliedEntry {
     /// Returns this log entry's time, cluster version rules and key version. From cluster version 2 on, key versions
     /// are unique across groups, so an equal version means an unchanged key even after a slot migration.
     pub(crate) fn log_context(self, group: GroupId) -> LogEntryContext {
-        let rules = self.cluster_version.rules();
+        let rules = self.cluster_version.replay_rules();
         let is_named = rules.names_groups_in_key_versions();
         let group =
             if is_named { (u64::from(group.0) + 1) << KEY_VERSION_LOG_INDEX_BITS } else { 0 };

@@ -1,7 +1,7 @@
 //! Rules about groups, their replicas and their slots.
 
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{Incarnation, NodeId, is_majority};
+use sunstar_base::{ClusterVersion, Incarnation, NodeId, is_majority};
 use sunstar_placement::{FIRST_EPOCH, GroupInfo, META};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
@@ -327,21 +327,16 @@ fn missing_votes(report: &NodeReport) -> Option<String> {
     is_cause.then(|| format!("{} does not vote in {} yet", report.node, join_truncated(&groups)))
 }
 
-/// Reports the groups of a new cluster that have not reached its cluster version yet, which makes the node unready.
-/// Later upgrades are ignored, because they would make all nodes unready at once.
+/// Reports the groups that have yet to log a version at which they serve, which makes the node unready. A group that is
+/// added to a running cluster is ignored, because it would make many nodes unready at once.
 fn check_initial_version(report: &NodeReport) -> Violations {
-    let is_new = report.epoch == FIRST_EPOCH && report.replicas().all(|it| it.keys == 0);
-    let version = report.version_at_hand;
-    let down: Vec<_> = report.peers.iter().filter(|it| !it.up).map(|it| it.node).collect();
-    let obstacle = if down.is_empty() {
-        String::new()
-    } else {
-        format!(", and waits for {}", join_truncated(&down))
-    };
+    let is_founded =
+        |it: &GroupStatus| report.map.group(it.group).is_some_and(|it| it.born == FIRST_EPOCH);
     let check = |it: &GroupStatus| {
-        let waits = is_new && it.leader.is_some() && it.group.lane() == 0 && it.version < version.0;
-        let message = || format!("group {} is changing to version {version}{obstacle}", it.group);
-        violation_for(it.group, waits.then(message))
+        let waits =
+            it.leader.is_some() && it.group.lane() == 0 && !ClusterVersion(it.version).is_served();
+        let message = || format!("group {} is raising its version from {}", it.group, it.version);
+        violation_for(it.group, (waits && is_founded(it)).then(message))
     };
     report.replicas().filter_map(check).collect()
 }

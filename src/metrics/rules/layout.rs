@@ -1,6 +1,6 @@
 //! Health rules about gathering the slots in fewer groups.
 
-use sunstar_base::{ClusterVersion, SLOT_COUNT};
+use sunstar_base::SLOT_COUNT;
 use sunstar_placement::{FIRST_EPOCH, Layout, META};
 use sunstar_reactor::GroupStatus;
 
@@ -72,6 +72,5 @@ fn check_cross_group_load(
 fn fits_in_one_group(report: &NodeReport) -> bool {
     let slots: u64 = report.replicas().map(|it| u64::from(it.slots)).sum();
     let all = (report.sum(|it| it.status.state_bytes) * u64::from(SLOT_COUNT)).checked_div(slots);
-    report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().gathers_in_one_group())
-        && all.is_some_and(|bytes| bytes < report.sum(|it| it.status.memory_max) / 2)
+    all.is_some_and(|bytes| bytes < report.sum(|it| it.status.memory_max) / 2)
 }

@@ -3,8 +3,7 @@
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
-use sunstar_base::{ClusterVersion, GroupId, NodeId, WallTime};
-use sunstar_placement::DEFAULT_REPLICAS;
+use sunstar_base::{GroupId, NodeId, WallTime};
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
 use crate::problem::{Problem, Severity};
@@ -188,10 +187,7 @@ pub(super) fn per_core(
 
 fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {
     // Until the shard master responds, the policy's replica count is unknown, so assume the minimum.
-    let has_policy =
-        report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().has_policy());
-    let default = if has_policy { 1 } else { DEFAULT_REPLICAS };
-    let wanted = report.outlook.as_ref().map_or(default, |it| it.policy.replicas.into());
+    let wanted = report.outlook.as_ref().map_or(1, |it| it.policy.replicas.into());
     let target_replica_count = wanted.min(report.map.nodes.len() - report.map.draining.len());
     report.led_groups().filter_map(move |(members, _)| {
         let target_members = &report.map.group(members.group)?.members;

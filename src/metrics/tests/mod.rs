@@ -58,7 +58,6 @@ fn healthy_report() -> NodeReport {
         stall_max_ms: 0,
         peers: vec![peer(2), peer(3)],
         refused: Vec::new(),
-        version_at_hand: ClusterVersion::NEWEST,
         map: test_map(3, 1),
         keys: crate::KeyPlacementReport::default(),
         awaits_gathering: false,

@@ -12,9 +12,8 @@ pub struct NewCluster {
     pub nodes: Vec<NodeInfo>,
     /// The number of groups.
     pub group_count: u32,
-    /// The random half of the cluster ID. With `None`, the ID follows from the settings alone, as in older releases, so
-    /// that a downgrade stays possible.
-    pub random_id_bits: Option<u32>,
+    /// The random half of the cluster ID.
+    pub random_id_bits: u32,
 }
 
 /// The cluster in which a node starts.
@@ -44,10 +43,7 @@ impl Bootstrap {
     ) -> Result<StartupClusterInfo, String> {
         let founders = self.founding_config.config_hash;
         let cluster = match origin {
-            StartMode::Founder if let Some(bits) = random_id_bits => {
-                founders.random_id(groups, bits)
-            }
-            StartMode::Founder => founders.derived_cluster_id(groups),
+            StartMode::Founder => founders.random_id(groups, random_id_bits),
             StartMode::FirstStart(cluster) | StartMode::Rejoin(cluster, _) => cluster,
         };
         let began = self.parameters_of(cluster).expect("only a cluster that fits is chosen");

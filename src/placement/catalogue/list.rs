@@ -106,7 +106,7 @@ impl BackupCatalogue {
         now_ms: u64,
         version: ClusterVersion,
     ) -> bool {
-        if version.rules().guards_backups() && !self.accepts_change(change) {
+        if version.replay_rules().guards_backups() && !self.accepts_change(change) {
             return false;
         }
         let before = self.clone();
@@ -114,7 +114,7 @@ impl BackupCatalogue {
             CatalogueChange::Schedule(schedule) => {
                 let new_root = schedule.as_ref().map(Schedule::root_location);
                 let is_continued = |it: &&Schedule| {
-                    version.rules().guards_backups() && new_root == Some(it.root_location())
+                    version.replay_rules().guards_backups() && new_root == Some(it.root_location())
                 };
                 let continued = self.schedule.as_ref().filter(is_continued);
                 self.began_ms = continued.map(|it| self.began_ms.unwrap_or(it.since_ms));

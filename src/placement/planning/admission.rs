@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{ClusterVersion, GroupId, NodeId, SLOT_COUNT};
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
 use super::capacity::{CapacityStats, MemoryUtilization};
 use super::evacuation;
@@ -19,8 +19,6 @@ use crate::{Action, Command, GroupInfo, Layout, MapAmendment, Master, PlacementS
 pub struct MasterView<'a> {
     /// The shard master's state machine.
     pub master: &'a Master,
-    /// The cluster version under which the next log entry is applied.
-    pub cluster_version: ClusterVersion,
     /// The node that leads the shard master.
     pub leader: NodeId,
     /// The groups whose actual members match the map.
@@ -41,13 +39,12 @@ pub(super) fn adjust_command(
     command: Command,
     initiator: Initiator,
 ) -> SafetyCheckedCommand {
-    let (master, amends) = (view.master, view.cluster_version.rules().amends_placements());
+    let master = view.master;
     let fitted = |command: Command, after: MapDraft| {
         let safety_check_result = check_safety(stats, master, &after, initiator);
         SafetyCheckedCommand { command, resulting_map: after, safety_check_result }
     };
     if let Command::Arrange(layout) = command
-        && amends
         && let Some(after) = gather_in_one_group(stats, master, layout)
     {
         return fitted(amend_to_match_map(master, command, &after), after);
@@ -56,7 +53,7 @@ pub(super) fn adjust_command(
     if plain.apply(&command).is_err() {
         return fitted(command, master.working_copy());
     }
-    if !amends || !evens_out_placement_counts(&command) {
+    if !evens_out_placement_counts(&command) {
         return fitted(command, plain);
     }
     let moves_empty_groups = !matches!(command, Command::Move { .. });

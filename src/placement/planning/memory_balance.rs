@@ -42,10 +42,10 @@ pub(super) fn plan_memory_balance(input: &PlanInput<'_>) -> Option<ProposedStep>
     plan_offload(input, if is_manual { MemoryUtilization(0) } else { MemoryUtilization::HALF_FULL })
 }
 
-/// Merges the balancing step `first` and its follow-up steps into one command, if the cluster version supports that.
+/// Merges the balancing step `first` and its follow-up steps into one command.
 pub(super) fn merge_balance_steps(input: &PlanInput<'_>, first: &ProposedStep) -> Option<Command> {
-    let PlanInput { map, stats, view: MasterView { master, cluster_version, .. }, .. } = *input;
-    if !cluster_version.rules().amends_placements() || map.layout == Layout::Manual {
+    let PlanInput { map, stats, view: MasterView { master, .. }, .. } = *input;
+    if map.layout == Layout::Manual {
         return None;
     }
     let mut draft = master.working_copy();

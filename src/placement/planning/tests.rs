@@ -6,7 +6,7 @@ mod growth;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{ClusterVersion, GroupId, NodeId, Slot, Time, WallTime};
+use sunstar_base::{GroupId, NodeId, Slot, Time, WallTime};
 use sunstar_testbed::extent;
 
 use super::*;
@@ -36,7 +36,6 @@ struct World {
     unreported_groups: BTreeSet<GroupId>,
     /// The replicas that await deletion after a map change, as (node, group, bytes), and the deletion time in seconds.
     unmapped_replicas: (Vec<(NodeId, GroupId, u64)>, u64),
-    cluster_version: ClusterVersion,
     step_descriptions: Vec<String>,
     tasks: Vec<(NodeId, NodeTasks)>,
 }
@@ -69,7 +68,6 @@ impl World {
             unevictable_percent: Some(0),
             unreported_groups: BTreeSet::new(),
             unmapped_replicas: (Vec::new(), 0),
-            cluster_version: ClusterVersion::NEWEST,
             step_descriptions: Vec::new(),
             tasks: Vec::new(),
         };
@@ -183,8 +181,8 @@ impl World {
                 self.placement_supervisor.record_report(now, map, node, state);
             }
             let groups_matching_map = &map.all_groups().map(|it| it.id).collect();
-            let Self { ref master, cluster_version, .. } = *self;
-            let view = MasterView { master, cluster_version, leader, groups_matching_map };
+            let master = &self.master;
+            let view = MasterView { master, leader, groups_matching_map };
             let command = self.placement_supervisor.replan(now, WallTime(now.0), view);
             command.inspect(|command| self.apply_and_check(command));
             let tasks_of = |node| (node, self.placement_supervisor.respond(node, leader).chores);

@@ -3,12 +3,12 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, NodeId, Sequence, Time, sources};
+use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, NodeId, Sequence, Time};
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
-    FLAG_BY_SLOT, FLAG_ORDERED, Operation, OperationKind, Outcome, Request, RequestBuilder,
-    VOUCHER_CONNECTION, is_local_connection, parse_request, peek_id_and_group,
+    FLAG_BY_SLOT, Operation, OperationKind, Outcome, RequestBuilder, VOUCHER_CONNECTION,
+    is_local_connection, parse_request, peek_id_and_group,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
@@ -17,10 +17,8 @@ use crate::backups::Backups;
 use crate::core::Core;
 use crate::effects::CoreMessage;
 use crate::host::Host;
-use crate::master::versions::expected_cluster_version;
 use crate::merging::turn::{admit_commands, lane_for_requests};
 use crate::messages::requests::{ClientOrigin, Waiter};
-use crate::replica::Replica;
 use crate::state::ReplicaIndex;
 use crate::state::clients::answers::ReplyContext;
 use crate::state::clients::blocked_clients::SUSPEND_REQUEST_SESSION_ID;
@@ -67,9 +65,7 @@ pub(crate) fn route_forwarded_frame(
     let waiting = Waiter { origin: ClientOrigin { core: Some(core), connection }, request_id };
     if frame.kind == FrameKind::Read {
         route_read(host, now, waiting, group, &frame);
-    } else if let Some(i) =
-        admit_write(host, now, waiting, group, &frame, exceeds_memory(host, group, &frame))
-    {
+    } else if let Some(i) = admit_write(host, now, waiting, group, &frame) {
         host.enqueue(i, |queue, max| queue.push_owned(&[waiting], bytes, max));
     }
 }
@@ -85,22 +81,8 @@ fn route_request(
     match frame.kind {
         FrameKind::MapRequest => reply_with_shard_map(host, waiting),
         FrameKind::Read => route_read(host, now, waiting, group, frame),
-        _ => route_write(host, now, waiting, group, frame, exceeds_memory(host, group, frame)),
+        _ => route_write(host, now, waiting, group, frame),
     }
-}
-
-/// Whether a frame must be rejected because memory is full. Opening a session is exempt, since deletes need one.
-fn exceeds_memory(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
-    host.is_memory_full()
-        && checks_oom_before_logging(host, group)
-        && matches!(parse_request(frame), Ok(Request::Write(batch)) if !batch.operations().all(|it| cannot_grow_state(&it)))
-}
-
-/// Whether a node that is out of memory rejects the group's writes on arrival, before logging them. In newer cluster
-/// versions it does not: each log entry carries a memory limit, checked as its commands are applied.
-fn checks_oom_before_logging(host: &Host, group: GroupId) -> bool {
-    let has_allowances = |i: ReplicaIndex| host.replicas[i].machine.rules().has_allowances();
-    !host.index_of(group).is_some_and(has_allowances)
 }
 
 /// Queues a client's writes for their group's log, or rejects or forwards them.
@@ -110,9 +92,8 @@ pub(super) fn route_write(
     waiting: Waiter,
     group: GroupId,
     frame: &Frame<'_>,
-    is_memory_full: bool,
 ) {
-    if let Some(i) = admit_write(host, now, waiting, group, frame, is_memory_full) {
+    if let Some(i) = admit_write(host, now, waiting, group, frame) {
         host.enqueue(i, |queue, max| queue.push(waiting, frame.bytes, max));
     }
 }
@@ -125,7 +106,6 @@ fn admit_write(
     waiting: Waiter,
     group: GroupId,
     frame: &Frame<'_>,
-    is_memory_full: bool,
 ) -> Option<ReplicaIndex> {
     let Some(i) = host.client_facing_replica_index(group) else {
         route_elsewhere(&mut host.core, waiting, group, frame);
@@ -144,13 +124,11 @@ fn admit_write(
         replica.refuse_waiters(&mut host.core, &[waiting], Outcome::NotLeader);
     } else if replica.is_memory_stalled() {
         replica.refuse_waiters(&mut host.core, &[waiting], Outcome::MemoryFull);
-    } else if is_memory_full {
-        replica.reject_with_redirects(&mut host.core, waiting, frame, Outcome::MemoryFull);
     } else if replica.must_reject_disk_full(&host.core, frame, lane, now) {
         replica.reject_with_redirects(&mut host.core, waiting, frame, Outcome::DiskFull);
     } else if is_overloaded
         || replica.requests.unproposed.is_full(length)
-        || needs_newer_version(&host.core, replica, frame, now)
+        || replica.awaits_upgrade()
     {
         replica.refuse_waiters(&mut host.core, &[waiting], Outcome::Overloaded);
     } else {
@@ -158,30 +136,6 @@ fn admit_write(
         return Some(i);
     }
     None
-}
-
-/// Whether the frame must wait for its group's next version; the client retries until then.
-///
-/// Any call waits while that version is expected, because a transaction would run without the commands that the group
-/// lacks. `FLAG_ORDERED` and script hashes show that a gateway knows of the upgrade already.
-#[inline]
-fn needs_newer_version(core: &Core, replica: &Replica, frame: &Frame<'_>, now: Time) -> bool {
-    let version = replica.machine.cluster_version();
-    if version.rules().stops_chains() {
-        return false;
-    }
-    let is_behind = version < expected_cluster_version(core, now);
-    let names_script =
-        |call: &[u8]| !version.rules().keeps_scripts() && sources::split(call).is_some();
-    let is_new = |it: Operation<'_>| {
-        it.flags & FLAG_ORDERED != 0
-            || it.kind == OperationKind::Call && (is_behind || names_script(it.value))
-    };
-    match parse_request(frame) {
-        Ok(Request::Write(batch)) => batch.operations().any(is_new),
-        Ok(Request::Read(batch)) => batch.operations().any(is_new),
-        _ => false,
-    }
 }
 
 /// Queues a frame of reads, or refuses or forwards it. Any replica that can reach its leader serves
@@ -205,7 +159,7 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
         return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::NotLeader);
     }
     let is_full = is_overloaded || replica.requests.reads.is_full(length);
-    if is_full || needs_newer_version(&host.core, &host.replicas[i], frame, now) {
+    if is_full || replica.awaits_upgrade() {
         return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::Overloaded);
     }
     if let Some(reply) = WantedReply::of_frame(frame) {
@@ -306,15 +260,6 @@ fn reply_with_shard_map(host: &mut Host, waiting: Waiter) {
     host.core.outbox.replies.send_shard_map(waiting, view);
 }
 
-/// Whether an operation cannot grow the state. Such operations are accepted when memory is full.
-fn cannot_grow_state(operation: &Operation<'_>) -> bool {
-    match operation.kind {
-        OperationKind::Delete | OperationKind::Compare => true,
-        OperationKind::Call => sunstar_kv::is_allowed_when_full(operation.value),
-        _ => false,
-    }
-}
-
 /// When a connection closes, proposes to suspend its blocking commands, so that no element is popped for them unless
 /// the client resumes them. `core` is the core that had the connection; `None` means this one.
 pub(crate) fn handle_client_closed(
@@ -342,7 +287,7 @@ pub(crate) fn handle_client_closed(
         builder.encode_write(0, group, SUSPEND_REQUEST_SESSION_ID, sequence, &mut bytes);
         let bytes = AlignedBuf::copy_of(&bytes);
         let frame = frame::scan_trusted(&bytes).expect("written just now");
-        route_write(host, now, Waiter { origin, request_id: 0 }, group, &frame, false);
+        route_write(host, now, Waiter { origin, request_id: 0 }, group, &frame);
     }
 }
 

@@ -28,9 +28,6 @@
 //! that grows with load.
 //!
 //! A frozen slot is imported even if memory is full, because memory was reserved for it earlier.
-//!
-//! Before cluster version 4 only the leader bounds the state, and the commands in flight when it
-//! reaches the bound come on top.
 
 use super::Host;
 use crate::replica::Replica;
@@ -40,11 +37,6 @@ use crate::state::memory::MemoryUsage;
 impl Host {
     pub(crate) fn update_memory_usage(&mut self, i: ReplicaIndex) {
         self.replicas[i].update_memory_usage(&mut self.core);
-    }
-
-    /// Whether the node's state machines exceed its memory limit.
-    pub(crate) const fn is_memory_full(&self) -> bool {
-        self.core.node_bytes() > self.core.config.memory_max
     }
 
     /// Whether a frame of `length` bytes would exceed the core's limit of bytes in flight.

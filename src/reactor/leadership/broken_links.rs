@@ -53,9 +53,7 @@ impl Replica {
 
 /// Makes each replica that is unfit to lead report that to the other voters. Returns whether any is unfit.
 pub(super) fn report_unfit_to_lead(host: &mut Host, now: Time) -> bool {
-    // Wait until all nodes can report broken links. One that knows only cluster version 1 would seem to have none.
-    let all_report = host.core.cluster_version().rules().reports_broken_links();
-    let watches_lanes = !host.core.map.lanes.is_empty() && all_report;
+    let watches_lanes = !host.core.map.lanes.is_empty();
     let (core, mut any) = (&mut host.core, false);
     let node = core.config.node;
     for replica in host.replicas.iter_mut().filter(|replica| replica.is_hosted()) {
@@ -68,7 +66,7 @@ pub(super) fn report_unfit_to_lead(host: &mut Host, now: Time) -> bool {
         let missed = &mut replica.leadership.leader_fitness.unreachable_voters;
         *missed = down.map(|voter| (voter, missed.get(&voter).copied().unwrap_or(now))).collect();
         let is_unfit = is_slow || !missed.is_empty();
-        if is_unfit && all_report {
+        if is_unfit {
             let voter_ids: Vec<_> = missed.keys().map(|voter| voter.0.to_le_bytes()).collect();
             let unreachable = if is_slow { &[] } else { &voter_ids[..] };
             replica.send_to_voters(core, replica.group, &Message::LinkBroken { node, unreachable });

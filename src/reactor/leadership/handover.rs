@@ -165,9 +165,8 @@ impl Replica {
     fn healthier_leader_candidate(&self, core: &Core, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
         // Wait half a timeout, so that voters whose disks have also stalled can report that first.
-        let all_report = core.cluster_version().rules().reports_broken_links();
         let has_stalled = core.disk_stall.has_lasted(now, Micros(timeout.0 / 2));
-        if !all_report || !has_stalled && !core.memory.ram.has_lasting_shortage() {
+        if !has_stalled && !core.memory.ram.has_lasting_shortage() {
             return self.better_connected_voter(core, now);
         }
         let is_fit = |node| {

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
+use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::{Command, META, Master, OperatorRequestVerdict, Refusal, SafetyViolation};
 use sunstar_wire::movement::Order;
 
@@ -49,7 +49,6 @@ impl ShardMasterService {
         ProposedRequest { caller, operation }: ProposedRequest,
         author: Option<String>,
     ) -> Result<(), GroupRefusal> {
-        operation.check_supported(host.replicas[i].machine.rules())?;
         let (operation, is_preview) = match operation {
             PlacementOperation::Preview { change } if can_preview(&change) => (*change, true),
             operation => (operation, false),
@@ -171,12 +170,12 @@ impl ShardMasterService {
             quorumless_groups: groups_without_majority(&host.core, map),
         };
         let settled = &self.leader.groups_matching_map(map);
-        let view = build_supervisor_view(host, i, master, settled);
+        let view = build_supervisor_view(host, master, settled);
         match self.leader.supervisor.admit_request(now, view, &down, &request) {
             OperatorRequestVerdict::Admitted(_) if is_query => Ok(Admitted(None)),
             OperatorRequestVerdict::Admitted(command) => Ok(Admitted(Some(command))),
             OperatorRequestVerdict::Refused(violation) => {
-                Err(refusal_for_unsafe_change(&violation, view.cluster_version))
+                Err(refusal_for_unsafe_change(&violation))
             }
             OperatorRequestVerdict::Deferred => {
                 waiting.needs_node_reports = true;
@@ -240,9 +239,7 @@ fn hypothetical_member_command(master: &Master, operation: &PlacementOperation) 
     Some(Command::SetMembers { group: *group, members, epoch: info.members_epoch })
 }
 
-fn refusal_for_unsafe_change(violation: &SafetyViolation, version: ClusterVersion) -> GroupRefusal {
-    let upgrade = "finish the upgrade, after which the cluster can choose other nodes; or ";
-    let first = if version.rules().amends_placements() { "" } else { upgrade };
-    let remedy = format!("{first}{}; --force overrules this check", violation.remedy());
+fn refusal_for_unsafe_change(violation: &SafetyViolation) -> GroupRefusal {
+    let remedy = format!("{}; --force overrules this check", violation.remedy());
     new_refusal(GroupError::Refused, violation.to_string()).with_remedy(remedy)
 }

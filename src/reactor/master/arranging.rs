@@ -4,7 +4,7 @@
 //! in the first entry, where any later leader finds it. A cluster that an older program bootstrapped has no such
 //! record, and keeps its layout.
 
-use sunstar_base::{ClusterVersion, NodeId, Time};
+use sunstar_base::{NodeId, Time};
 use sunstar_placement::{Command, FIRST_EPOCH, Layout, LoadForecast, META, NodeLoad, ShardMap};
 use sunstar_wire::movement::Order;
 
@@ -33,17 +33,16 @@ impl ShardMasterService {
     }
 
     fn would_gather_slots(&self, core: &Core) -> bool {
-        let knows = core.peers.cluster_versions.newest_supported;
         // A single-group cluster has no slots to move, but marking them as concentrated keeps them together as nodes join.
-        let changes = knows.rules().gathers_in_one_group() && core.map.slots_have_initial_owners()
+        let changes = core.map.slots_have_initial_owners()
             || Layout::New.resulting_slot_owners(&core.map).is_some();
-        self.gathers_initial_slots && knows.rules().has_layouts() && changes
+        self.gathers_initial_slots && changes
     }
 
     /// Whether the cluster is new, and its initial shard map is about to change to put all slots in a few groups.
     pub(crate) fn awaits_initial_slot_layout(&self, host: &Host) -> bool {
         let core = &host.core;
-        if core.map.epoch > FIRST_EPOCH || !common_version(core, &core.map).rules().has_layouts() {
+        if core.map.epoch > FIRST_EPOCH || !common_version(core, &core.map).is_served() {
             return false;
         }
         let state = host.index_of(META).map(|i| &host.replicas[i].shard_master);
@@ -51,9 +50,7 @@ impl ShardMasterService {
             Some((state, master)) => {
                 state.should_gather_slots || master.map().layout == Layout::New
             }
-            None => {
-                core.cluster_version() == ClusterVersion::FIRST && self.would_gather_slots(core)
-            }
+            None => !core.cluster_version().is_served() && self.would_gather_slots(core),
         }
     }
 
@@ -99,7 +96,7 @@ impl ShardMasterService {
         let master = replica.shard_master.master.as_deref();
         let Some(master) = master.filter(|_| may_auto_propose(host, i)) else { return false };
         let settled = &self.leader.groups_matching_map(master.map());
-        let view = build_supervisor_view(host, i, master, settled);
+        let view = build_supervisor_view(host, master, settled);
         match self.leader.supervisor.checked_layout_command(now, view, layout) {
             Ok(command) => try_propose_command(host, now, i, &command),
             Err(objection) => {
@@ -115,7 +112,7 @@ impl ShardMasterService {
 pub(super) fn may_auto_propose(host: &Host, i: ReplicaIndex) -> bool {
     let replica = &host.replicas[i];
     replica.is_trusted_leader()
-        && replica.machine.rules().has_layouts()
+        && !replica.awaits_upgrade()
         && replica.applied_index() == replica.raft.last_index()
         && !replica.awaits_slots_after_recovery(&host.core)
 }

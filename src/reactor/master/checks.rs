@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{GroupId, Incarnation, NodeId, WallTime, is_majority, majority_size};
+use sunstar_base::{GroupId, Incarnation, NodeId, is_majority, majority_size};
 use sunstar_placement::{CatalogueChange, Command, GroupInfo, META, Master, Refusal, ShardMap};
 
 use crate::core::Core;
@@ -33,12 +33,7 @@ impl PlacementChecks<'_> {
         self.check_preconditions(operation)?;
         let master = self.meta_leader.shard_master.master.as_ref().expect("checked above");
         let incarnations = known_incarnations(master.map(), self.core);
-        let mut command = to_shard_master_command(operation, master.next_group(), &incarnations)?;
-        if !self.meta_leader.machine.rules().has_policy() {
-            command = command.map(adapt_command_to_pre_v5).transpose()?;
-        }
-        command.iter().try_for_each(|command| self.check_needed_epochs_kept(command))?;
-        Ok(command)
+        to_shard_master_command(operation, master.next_group(), &incarnations)
     }
 
     /// Checks the conditions of an operation that the map alone does not show.
@@ -58,7 +53,6 @@ impl PlacementChecks<'_> {
             O::Policy { replicas: Some(replicas), .. } if *replicas != master.policy().replicas => {
                 self.check_all_nodes_up(master)
             }
-            O::Gather { .. } | O::Spread {} => self.check_layouts_supported(),
             O::RemoveNode { node } => {
                 self.check_log_applied()?;
                 self.check_node_drained(map, *node)
@@ -67,7 +61,10 @@ impl PlacementChecks<'_> {
                 self.check_log_applied()?;
                 self.check_group_emptied(map, *group)
             }
-            O::Backups { change: Some(change) } => self.check_backup(master, change),
+            O::Backups { change: Some(CatalogueChange::Schedule(Some(schedule))) } => master
+                .catalogue()
+                .check_not_inside_backup(schedule)
+                .map_err(|cause| new_refusal(GroupError::Invalid, cause)),
             _ => Ok(()),
         }
     }
@@ -164,39 +161,6 @@ impl PlacementChecks<'_> {
         Ok(())
     }
 
-    /// Checks a change to the backup catalogue. Before cluster version 6 replicas accept any backup record, so the
-    /// leader checks it against the fully applied catalogue.
-    fn check_backup(&self, master: &Master, change: &CatalogueChange) -> Result<(), GroupRefusal> {
-        let (catalogue, rules) = (master.catalogue(), self.meta_leader.machine.rules());
-        match change {
-            CatalogueChange::Schedule(Some(schedule))
-                if schedule.encrypts && !rules.encrypts_scheduled_backups() =>
-            {
-                let message = "an encrypted schedule needs version 8 of the cluster";
-                let remedy = "finish the upgrade, or use `sunstar ctl backup` with --key-file";
-                Err(new_refusal(GroupError::Refused, message).with_remedy(remedy))
-            }
-            CatalogueChange::Schedule(Some(schedule)) => catalogue
-                .check_not_inside_backup(schedule)
-                .map_err(|cause| new_refusal(GroupError::Invalid, cause)),
-            CatalogueChange::Note(note) if note.node.is_some() && !rules.guards_backups() => {
-                self.check_log_applied()?;
-                let is_accepted = catalogue.accepts_change(change);
-                if is_accepted { Ok(()) } else { Err(convert_master_refusal(&Refusal::NoChange)) }
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn check_layouts_supported(&self) -> Result<(), GroupRefusal> {
-        if self.meta_leader.machine.rules().has_layouts() {
-            return Ok(());
-        }
-        let message = "gathering and spreading need version 5 of the cluster";
-        let remedy = "finish the upgrade, or use `sunstar ctl move`";
-        Err(new_refusal(GroupError::Refused, message).with_remedy(remedy))
-    }
-
     /// Checks that all nodes are up. The map does not record liveness, and would place replicas on nodes that are down.
     fn check_all_nodes_up(&self, master: &Master) -> Result<(), GroupRefusal> {
         let mut hosts = master.policy().eligible_nodes(master.map()).into_iter();
@@ -237,15 +201,11 @@ impl PlacementChecks<'_> {
     /// What is known of a group's members may be old. So each group must have reported that it has
     /// the members which the map gives it, and the node must not be among them.
     fn check_node_drained(&self, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
-        // Ignore a group that owns no slots and has lost its majority, if the cluster version is too old to replace it.
-        // Otherwise the node could never be removed, which would block the upgrade.
-        let skips_stranded = !self.meta_leader.machine.rules().amends_placements();
         let blocks_removal = |info: &&GroupInfo| {
             if info.id == META {
                 return self.meta_leader.raft.configuration().is_member(node);
             }
-            !(skips_stranded && self.lost_empty_groups.contains(&info.id.base()))
-                && may_be_group_member(&self.core.group_directory, self.group_progress, info, node)
+            may_be_group_member(&self.core.group_directory, self.group_progress, info, node)
         };
         match map.all_groups().find(blocks_removal) {
             Some(info) if map.draining.contains(&node) => {
@@ -255,31 +215,6 @@ impl PlacementChecks<'_> {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Checks that a command does not push a shard map version that a group still needs out of the bounded history.
-    /// This matters only in cluster version 1, where groups adopt every map version in turn.
-    fn check_needed_epochs_kept(&self, command: &Command) -> Result<(), GroupRefusal> {
-        let replica = self.meta_leader;
-        let is_first = !replica.machine.rules().skips_epochs();
-        let master = replica.shard_master.master.as_deref();
-        let Some(master) = master.filter(|_| is_first) else { return Ok(()) };
-        let oldest = |master: &Master| master.map().epoch - master.map_history().len() as u64;
-        let mut after = master.clone();
-        if after.apply(command, WallTime(0)).is_err() || oldest(&after) == oldest(master) {
-            return Ok(());
-        }
-        let needs_epoch = |info: &&GroupInfo| {
-            let epoch = self.group_progress.get(&info.id).map_or(0, |at| at.epoch);
-            epoch.max(info.born.saturating_sub(1)) < oldest(&after)
-        };
-        let Some(info) = master.map().groups.iter().find(needs_epoch) else { return Ok(()) };
-        let message = format!(
-            "{} may need the oldest epoch, which this change would push out of the history",
-            info.id
-        );
-        let remedy = "wait until it catches up, or finish the upgrade to version 2 of the cluster";
-        Err(new_refusal(GroupError::UnderWay, message).with_remedy(remedy))
     }
 
     /// Checks that a group being removed has handed over all its slots. No other group may be migrating slots either,
@@ -331,20 +266,6 @@ pub(super) fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> b
 
 pub(super) fn master_busy_refusal() -> GroupRefusal {
     new_refusal(GroupError::NotReady, "what was asked of the shard master before is not done yet")
-}
-
-/// Adapts a command to a cluster before version 5, or refuses it. A new node's zone is left out:
-/// the node reports it once the upgrade is finished.
-fn adapt_command_to_pre_v5(command: Command) -> Result<Command, GroupRefusal> {
-    match command {
-        Command::AddNodeIn(node, _) => Ok(Command::AddNode(node)),
-        command if command.needs_version_5() => {
-            let message = "this needs version 5 of the cluster";
-            let remedy = "finish the upgrade of all nodes";
-            Err(new_refusal(GroupError::Refused, message).with_remedy(remedy))
-        }
-        command => Ok(command),
-    }
 }
 
 /// Returns the known data directory IDs (incarnations) of the map's nodes, in node order. A new group stores them for

@@ -15,7 +15,6 @@ use crate::admin::AdminCaller;
 use crate::host::Host;
 use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;
-use crate::state::ReplicaIndex;
 use crate::state::clients::proposed::PendingProposals;
 
 /// The pauses before the map is resent to a node that has not confirmed it.
@@ -190,14 +189,12 @@ impl MasterLeader {
     }
 }
 
-/// Builds the supervisor's view of the shard master, whose leader is the replica at `i`. `groups_matching_map` is the result
+/// Builds the supervisor's view of the shard master, which this node leads. `groups_matching_map` is the result
 /// of [`MasterLeader::groups_matching_map`] for the newest map.
 pub(super) fn build_supervisor_view<'a>(
     host: &Host,
-    i: ReplicaIndex,
     master: &'a Master,
     groups_matching_map: &'a BTreeSet<GroupId>,
 ) -> MasterView<'a> {
-    let cluster_version = host.replicas[i].machine.cluster_version();
-    MasterView { master, cluster_version, leader: host.core.config.node, groups_matching_map }
+    MasterView { master, leader: host.core.config.node, groups_matching_map }
 }

@@ -156,7 +156,7 @@ impl ShardMasterService {
         let leads = self.leader.term == Some(replica.raft.term()) && replica.is_trusted_leader();
         let is_current = replica.has_applied_own_term();
         let master = replica.shard_master.master.as_deref();
-        master.filter(|_| leads && is_current && replica.machine.rules().reconciles())
+        master.filter(|_| leads && is_current && !replica.awaits_upgrade())
     }
 
     fn begin_reconciliation(&mut self, host: &mut Host, now: Time, i: ReplicaIndex) {

@@ -35,13 +35,6 @@ impl ShardMasterService {
         request: MasterRequest,
     ) {
         let leader = host.index_of(META).filter(|&i| host.replicas[i].is_trusted_leader());
-        // A core that does not know the version yet leaves it to the leader to refuse a request.
-        let rules = if leader.is_some() || host.core.peers.is_version_confirmed {
-            host.core.cluster_version().rules()
-        } else {
-            host.core.peers.common_version_max().rules()
-        };
-        let is_older = !rules.forwards_to_shard_master();
         let is_read_only =
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_query());
         let kind = RequestKind::ShardMaster;
@@ -50,24 +43,11 @@ impl ShardMasterService {
         self.sends_reports |=
             matches!((caller, &request), (AdminCaller::Local(_), MasterRequest::State { .. }));
         let result = match (leader, caller, request) {
+            (Some(i), ..) if !is_read_only && host.replicas[i].awaits_upgrade() => {
+                Err(new_refusal(GroupError::NotReady, "the cluster is raising its version"))
+            }
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
                 self.submit_request(host, now, i, ProposedRequest { caller, operation }, author)
-            }
-            // A leader of an older release would answer only that it cannot parse the request.
-            (None, AdminCaller::Local(_), MasterRequest::Govern { operation, .. })
-                if let Err(refusal) = operation.check_supported(rules) =>
-            {
-                Err(refusal)
-            }
-            (None, AdminCaller::Local(ticket), MasterRequest::Govern { operation, .. })
-                if is_older =>
-            {
-                admin.ask_leader(host, leader_request(ticket), &operation)
-            }
-            (_, AdminCaller::Local(_), _) if is_older => {
-                let message = "this needs version 3 of the cluster: run the newest program on every node, without \
-                    --cluster-version-max";
-                Err(new_refusal(GroupError::NotReady, message))
             }
             (Some(i), _, MasterRequest::SetUsers(table)) => {
                 users.propose(host, now, i, caller, &table)
@@ -176,10 +156,7 @@ impl ShardMasterService {
             return;
         }
         let map = encode_map(&self.bootstrap_map(&host.core));
-        // Leave automatic rebalancing unset if the cluster version is capped too low for it. The operator must then
-        // enable it after upgrading, as in any other upgraded cluster.
-        let has_policy = host.core.peers.cluster_versions.newest_supported.rules().has_policy();
-        let auto_rebalance = self.auto_balance_at_bootstrap.filter(|_| has_policy);
+        let auto_rebalance = self.auto_balance_at_bootstrap;
         if host.propose_control(now, i, &Order::FoundMaster { map: &map, auto_rebalance }).is_ok() {
             self.leader.bootstrap_term = Some(term);
         }
@@ -210,8 +187,7 @@ impl ShardMasterService {
         let replica = &host.replicas[i];
         if let Some(master) = replica.shard_master.master.as_deref() {
             self.leader.schedule_idle_group_check(&host.core, now, master.map());
-            let rules = replica.machine.rules();
-            if users.is_propagating() && rules.confirms_users_without_idle_groups() {
+            if users.is_propagating() {
                 users.set_groups_without_slots(self.leader.empty_groups(master.map()));
             }
         }

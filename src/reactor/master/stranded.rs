@@ -59,7 +59,7 @@ impl ShardMasterService {
         leader.idle_group_check_at =
             (!leader.quorumless_since.is_empty()).then_some(now + IDLE_GROUP_CHECK_INTERVAL);
         let groups = leader.groups_to_replace(core, now, master);
-        if groups.is_empty() || !replica.machine.rules().amends_placements() {
+        if groups.is_empty() {
             return;
         }
         if !may_auto_propose(host, i) {

@@ -30,8 +30,7 @@ impl ShardMasterService {
         state: NodeState,
     ) -> Option<PlanStatus> {
         let replica = &host.replicas[i];
-        let is_ready =
-            replica.machine.rules().has_policy() && replica.shard_master.initial_policy.is_none();
+        let is_ready = replica.shard_master.initial_policy.is_none();
         let master = replica.shard_master.master.as_deref().filter(|_| is_ready)?;
         self.leader.supervisor.record_report(now, master.map(), node, state);
         self.plan_repair_or_rebalance(host, now);
@@ -53,7 +52,7 @@ impl ShardMasterService {
         let (wall, replica) = (host.replicas[i].log_time(&host.core, now), &host.replicas[i]);
         let master = replica.shard_master.master.as_deref().expect("checked above");
         let settled = &self.leader.groups_matching_map(master.map());
-        let view = build_supervisor_view(host, i, master, settled);
+        let view = build_supervisor_view(host, master, settled);
         let Some(mut command) = self.leader.supervisor.replan(now, wall, view) else { return };
         command.set_node_incarnations(&known_incarnations(master.map(), &host.core));
         if try_propose_command(host, now, i, &command)
@@ -74,10 +73,10 @@ impl MasterLeader {
         i: ReplicaIndex,
     ) -> Option<PlanStatus> {
         let replica = &host.replicas[i];
-        let has_policy = replica.machine.rules().has_policy();
-        let master = replica.shard_master.master.as_deref().filter(|_| has_policy)?;
+        let master =
+            replica.shard_master.master.as_deref().filter(|_| !replica.awaits_upgrade())?;
         let settled = &self.groups_matching_map(master.map());
-        Some(self.supervisor.status(now, wall, build_supervisor_view(host, i, master, settled)))
+        Some(self.supervisor.status(now, wall, build_supervisor_view(host, master, settled)))
     }
 }
 

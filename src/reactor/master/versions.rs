@@ -13,17 +13,19 @@
 //!     └─ each group's leader logs Raise v: later entries follow the rules of v
 //! ```
 //! Each peer batch carries the sender's highest supported version and the version in force. An upgrade waits for nodes
-//! that are down, except a new cluster's first one. Until `Raise` is in a log, everything on the disk is as the older program wrote it, so a downgrade is
+//! that are down. Until `Raise` is in a log, everything on the disk is as the older program wrote it, so a downgrade is
 //! possible. From there on that program can neither start on the disk (the entry lies in a record of a kind that it
 //! refuses by name) nor accept the entry or a later snapshot from a leader.
 //!
-//! A new cluster begins at version 1, which lacks most commands. So while an early version is about to be left
-//! ([`expected_cluster_version`]), gateways delay their clients and groups admit no calls.
+//! # The gate
+//! Nothing is served below `ClusterVersion::OLDEST_SERVED`. Every log begins there, at version 1, and the logs of an old
+//! release end there. Such a group takes no request (`Replica::awaits_upgrade`), and its leader logs `Raise` at once.
+//! That upgrade waits for no node that is down: a program that cannot follow it is refused anyway.
 //!
-//! A core that starts knows only the version of its snapshots, which its logs may have left. Until it has *confirmed*
-//! the version ([`try_confirm_cluster_version`]), its gateway delays clients too, and it tells peers of no version.
+//! A core that starts knows only the version of its snapshots, which its logs may have left. So until it has *confirmed*
+//! the version ([`try_confirm_cluster_version`]), it tells its gateway and its peers of none.
 
-use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
+use sunstar_base::{ClusterVersion, NodeId, Time};
 use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::PeerVersions;
@@ -35,9 +37,6 @@ use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
-
-/// The time within which the newest common version normally takes effect after the last node has come up.
-const UPGRADE_TIME_MAX: Micros = Micros::from_secs(2);
 
 impl ShardMasterService {
     /// Schedules `propose_version_upgrades` if a replica's cluster version can be raised, or is higher than this core knew of.
@@ -101,78 +100,59 @@ impl ShardMasterService {
         if target > current {
             return Some(Order::Raise { epoch: map.epoch, version: target });
         }
-        let version = if is_forming(&host.core) {
-            // No absent node can run the release of version 1, and clients wait for this upgrade.
-            common_version_of(&host.core, map, |node| host.core.peers.is_up(node))
-        } else {
-            common_version(&host.core, map)
-        };
+        let version = common_version(&host.core, map);
         // The cluster's first version upgrade waits until every group has created its slots. Later upgrades do not
         // wait, so that an unresponsive group cannot block them.
         let wanted = version > current
-            && (current.rules().skips_epochs() || self.leader.are_initial_slots_created(map));
+            && version.is_served()
+            && (current.replay_rules().skips_epochs()
+                || self.leader.are_initial_slots_created(map));
         wanted.then_some(Order::Raise { epoch: map.epoch, version })
     }
 }
 
-/// Records a peer's highest supported version and the version that it reports as in force.
-pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, reported: PeerVersions) {
-    if host.core.peers.set_reported_version(from, Some(reported.newest_supported))
-        && let Some(i) = host.index_of(META)
-    {
+/// Records a peer's highest supported version and the version that it reports as in force. Returns whether its messages
+/// are accepted: a program that supports no version that is served could elect no leader that may serve.
+pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, reported: PeerVersions) -> bool {
+    let newest = reported.newest_supported;
+    if host.core.peers.set_reported_version(from, Some(newest)) {
+        if !newest.is_served() {
+            tracing::error!(
+                "{from} is refused, because it knows only cluster version {newest}: stop it, and start it with this \
+                 release, without --cluster-version-max"
+            );
+        }
         // An upgrade may have been waiting only for this node's version.
-        host.schedule_replica(i);
+        if let Some(i) = host.index_of(META) {
+            host.schedule_replica(i);
+        }
     }
     set_version_in_force(host, reported.in_force, true);
-    // Version 1 proves nothing, since a core that has confirmed no version reports that too.
-    if knows_of_upgrade(&host.core) && reported.in_force == host.core.cluster_version() {
+    // A core that has confirmed no version reports the first, which so proves nothing.
+    if reported.in_force.is_served() && reported.in_force == host.core.cluster_version() {
         confirm_cluster_version(host);
     }
+    newest.is_served()
 }
 
 /// Makes this node announce no version above `newest`, so that the cluster stays at it and can be downgraded.
 pub(crate) fn cap_version(host: &mut Host, newest: ClusterVersion) {
-    let newest = newest.clamp(ClusterVersion::FIRST, ClusterVersion::NEWEST);
+    let newest = newest.clamp(ClusterVersion::OLDEST_SERVED, ClusterVersion::NEWEST);
     if std::mem::replace(&mut host.core.peers.cluster_versions.newest_supported, newest) < newest {
         announce_versions(host);
     }
 }
 
-/// Returns the version that groups have or are about to upgrade to.
-pub(crate) fn expected_cluster_version(core: &Core, now: Time) -> ClusterVersion {
-    let (peers, map) = (&core.peers, &core.map);
-    let last_up_at = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
-    if !peers.is_version_confirmed || is_forming(core) {
-        peers.common_version_max().max(core.target_cluster_version())
-    } else if last_up_at.is_none_or(|at| now < at + UPGRADE_TIME_MAX) {
-        common_version(core, map).max(core.target_cluster_version())
-    } else {
-        core.target_cluster_version()
-    }
-}
-
-/// Whether the cluster is at version 1 only because every cluster begins there.
-fn is_forming(core: &Core) -> bool {
-    core.peers.excludes_first_release && !knows_of_upgrade(core)
-}
-
-fn knows_of_upgrade(core: &Core) -> bool {
-    core.cluster_version().rules().stores_cluster_version()
-}
-
+/// Returns the newest version that all nodes support. Behind the gate, those that are down or refused do not count.
 pub(super) fn common_version(core: &Core, map: &ShardMap) -> ClusterVersion {
-    common_version_of(core, map, |_| true)
-}
-
-/// Returns the newest version that this node supports, and each other node that `counts`.
-fn common_version_of(
-    core: &Core,
-    map: &ShardMap,
-    counts: impl Fn(NodeId) -> bool,
-) -> ClusterVersion {
-    let others = map.nodes.iter().filter(|node| node.id != core.config.node && counts(node.id));
-    let known = others.map(|node| core.peers.assumed_version(node.id));
-    known.fold(core.peers.cluster_versions.newest_supported, ClusterVersion::min)
+    let (peers, is_open) = (&core.peers, core.cluster_version().is_served());
+    let counts = |&node: &NodeId| {
+        let is_refused = peers.reported_version(node).is_some_and(|it| !it.is_served());
+        node != core.config.node && (is_open || peers.is_up(node) && !is_refused)
+    };
+    let others = map.nodes.iter().map(|node| node.id).filter(counts);
+    let known = others.map(|node| peers.reported_version(node).unwrap_or(ClusterVersion::FIRST));
+    known.fold(peers.cluster_versions.newest_supported, ClusterVersion::min)
 }
 
 /// Records that `version` is in force. If `is_new`, also notifies the other cores of this node.
@@ -191,7 +171,7 @@ pub(crate) fn set_version_in_force(host: &mut Host, cluster_version: ClusterVers
 /// Confirms this core's cluster version once no later one can be in force, or a replica shows that none is.
 #[cold]
 pub(crate) fn try_confirm_cluster_version(host: &mut Host) {
-    let current = host.replicas.iter().filter(|it| shows_version_in_force(&host.core, it));
+    let current = host.replicas.iter().filter(|it| shows_version_in_force(it));
     if let Some(version) = current.map(|it| it.machine.cluster_version()).max() {
         // The replica may have applied its upgrade in this very turn.
         set_version_in_force(host, version, true);
@@ -202,14 +182,11 @@ pub(crate) fn try_confirm_cluster_version(host: &mut Host) {
 }
 
 /// Whether a replica has applied every upgrade that its group had before this process started.
-fn shows_version_in_force(core: &Core, replica: &Replica) -> bool {
-    let is_current =
-        replica.is_hosted() && replica.raft.leader().is_some() && replica.has_applied_own_term();
-    // A group that is added begins at version 1 whatever its cluster has, and a secondary lane stays there.
-    let is_founded = replica.group == META
-        || replica.group.lane() == 0
-            && core.map.group(replica.group).is_some_and(|it| it.born == FIRST_EPOCH);
-    is_current && (is_founded || replica.machine.rules().stores_cluster_version())
+fn shows_version_in_force(replica: &Replica) -> bool {
+    replica.is_hosted()
+        && replica.raft.leader().is_some()
+        && replica.has_applied_own_term()
+        && !replica.awaits_upgrade()
 }
 
 /// Also tells the other cores and nodes, since one without replicas has no other way to find out.
@@ -228,9 +205,7 @@ pub(crate) fn handle_version_confirmed(host: &mut Host, version: ClusterVersion)
     set_version_in_force(host, version, false);
     if is_newest && !host.core.peers.is_version_confirmed {
         host.core.peers.is_version_confirmed = true;
-        if knows_of_upgrade(&host.core) {
-            announce_to_peers(&mut host.core);
-        }
+        announce_to_peers(&mut host.core);
     }
 }
 

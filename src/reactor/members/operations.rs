@@ -33,10 +33,7 @@ pub(crate) fn execute_operation(
             hand_over(host, now, i, *node)?;
             // Make the new leader the map's preferred leader. Otherwise leadership would soon be transferred back.
             let command = Command::SetLeader { group, leader: *node };
-            let rules = host.core.cluster_version().rules();
-            if !command.chooses_lane_leader() || rules.keeps_lane_leaders() {
-                movement.report_manual_group_change(host, now, group, &command);
-            }
+            movement.report_manual_group_change(host, now, group, &command);
         }
         GroupOperation::Replace { node, incarnation } => {
             replace_incarnation(host, now, i, *node, *incarnation)?;

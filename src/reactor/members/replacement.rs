@@ -32,10 +32,6 @@ pub(super) fn member_with_new_incarnation(
     core: &Core,
     members: &Configuration,
 ) -> Option<(NodeId, Incarnation)> {
-    // Wait for the cluster upgrade: until then the next leader may run a release that ignores its peers' disk IDs.
-    if !core.cluster_version().rules().undoes_replacements() {
-        return None;
-    }
     members.voters.iter().chain(&members.learners).find_map(|&node| {
         let incarnation = core.peers.unexpected_incarnation(members, node)?;
         let was_let_in = core.peers.last_incarnation(node).is_some_and(|(_, first)| !first);

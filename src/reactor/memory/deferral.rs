@@ -33,7 +33,6 @@ impl Replica {
         }
         let (size, has_spares) = (self.machine.bytes(), self.can_spread_to_other_nodes(core));
         let (stage, moves) = (self.slot_move_progress(core), self.has_slot_moves(core));
-        let renews_locks = self.machine.rules().renews_pipeline_locks();
         let reserver = self.memory_reserver_mut();
         reserver.maxmemory_hit.take_if(|it| now.since(it.hit_at) >= OOM_RETRY_RESERVATION_TTL);
         // Assume no growth if the size that the rejected command needs (`oom_size`) is unset. It is cleared when a
@@ -53,7 +52,6 @@ impl Replica {
         if let Some(shortage) = &mut reserver.maxmemory_hit {
             shortage.awaits_slot_moves = waits && lacks_data;
         }
-        reserver.renews_pipeline_key_locks = renews_locks;
         reserver.reencode_allowance_frame();
     }
 
@@ -92,7 +90,6 @@ impl Replica {
         let may_move = || is_gathered || self.has_slot_moves(core);
         pressure.eviction_config.is_some()
             && pressure.last_eviction_count.1.is_none_or(|at| now >= at + SLOT_MOVE_WAIT_COOLDOWN)
-            && self.machine.rules().separates_working_memory()
             && self.can_spread_to_other_nodes(core)
             && now < slot_move_deadline(reserver, now, self.slot_move_progress(core), may_move())
     }

@@ -224,8 +224,7 @@ impl Core {
                 MemoryMessageBody::EvictForShortfall(shortfall),
             );
         }
-        let is_known = self.cluster_version().rules().surveys_leaders_for_eviction();
-        Some(if is_known { ReservationStatus::Evicting } else { ReservationStatus::Exhausted })
+        Some(ReservationStatus::Evicting)
     }
 }
 
@@ -270,7 +269,7 @@ impl Replica {
         let remaining =
             self.machine.data_size().bytes.saturating_sub(self.pending_eviction_bytes());
         let bytes = quota.bytes.min(remaining.saturating_sub(quota.data_bytes_min));
-        let may_evict = self.machine.rules().evicts_keys() && pressure.eviction_config.is_some();
+        let may_evict = !self.awaits_upgrade() && pressure.eviction_config.is_some();
         if bytes > 0 && may_evict && self.is_trusted_leader() {
             let earlier = self.memory.eviction.quota.unwrap_or(EvictionQuota { bytes: 0, ..quota });
             let (bytes, data_bytes_min) =
@@ -278,14 +277,6 @@ impl Replica {
             self.memory.eviction.quota = Some(EvictionQuota { bytes, data_bytes_min, ..quota });
             pressure.schedule_eviction_check(now);
         }
-    }
-
-    /// Evicts keys to shrink the group's whole state to `state` bytes, as requests of cluster version 5 demand.
-    pub(super) fn evict_to_state_size(&mut self, core: &mut Core, now: Time, state: u64) {
-        let bytes = self.machine.bytes().saturating_sub(state);
-        let data_bytes_min = self.machine.data_size().bytes.saturating_sub(bytes);
-        let quota = EvictionQuota { group: self.group, bytes, data_bytes_min, coldness_min: 0 };
-        self.handle_quota(core, now, quota);
     }
 
     /// Encodes how large a log entry may grow the state machine, with the user data cap from `maxmemory` or eviction.
@@ -306,33 +297,16 @@ impl Replica {
             });
             return reserver.encode_limit(reserver.allowance, reserver.rejects_excess(), bound);
         }
-        let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
+        let pressure = &core.memory.pressure;
         let kept = self.last_usage.data_bytes - self.last_usage.evictable_bytes;
         let evictable = pressure.evictable_key_kind();
         let own_share = |it: u64| it.saturating_add(kept).saturating_sub(core.unevictable_bytes());
-        let bytes_max = pressure.maxmemory.map(own_share);
-        if self.machine.rules().separates_working_memory() {
-            let bound = bytes_max.map(|bytes_max| MaxmemoryLimit {
-                bytes_max,
-                counts_keys_without_ttl: evictable != Evictable::AllKeys,
-                counts_keys_with_ttl: evictable == Evictable::None,
-                is_hard: !self.defers_commands_at_maxmemory(core, reserver),
-            });
-            return reserver.encode_limit(reserver.allowance, reserver.rejects_excess(), bound);
-        }
-        // Cluster version 5 has one limit for both data and commands' temporary memory, and members do not report if
-        // they evict. So cap the data here, or on a node over its limit it would grow into temporary memory as that is
-        // freed.
-        let limited = bytes_max
-            .map(|it| size.saturating_add(it).saturating_sub(kept).max(self.last_usage.data_bytes));
-        let is_binding = |&it: &u64| it <= reserver.allowance && evictable != Evictable::AllKeys;
-        if let Some(bytes_max) = limited.filter(is_binding) {
-            return reserver.encode_limit(bytes_max, true, None);
-        }
-        let free = core.unused_memory_bytes();
-        let needs = reserver.oom_size.map(|(min_size, _)| min_size.saturating_sub(size));
-        let evicts =
-            needs.is_some_and(|it| core.can_evict_enough(now, it, it.saturating_sub(free)));
-        reserver.encode_limit(reserver.allowance, reserver.rejects_excess() && !evicts, None)
+        let bound = pressure.maxmemory.map(|limit| MaxmemoryLimit {
+            bytes_max: own_share(limit),
+            counts_keys_without_ttl: evictable != Evictable::AllKeys,
+            counts_keys_with_ttl: evictable == Evictable::None,
+            is_hard: !self.defers_commands_at_maxmemory(core, reserver),
+        });
+        reserver.encode_limit(reserver.allowance, reserver.rejects_excess(), bound)
     }
 }

@@ -12,7 +12,6 @@
 //! Every node surveys, not only those that lead: nodes hold different groups, and have different `--memory`.
 
 use sunstar_base::{CoreId, Micros, NodeId, Time};
-use sunstar_kv::EVICTION_RANK_MIN;
 use sunstar_wire::peer::MemoryMessage;
 use sunstar_wire::retries::Timeout;
 
@@ -145,9 +144,6 @@ impl Replica {
         let is_reachable = |&node: &NodeId| core.is_reachable(node);
         let report = match self.raft.leader().filter(is_reachable).filter(|_| self.is_hosted()) {
             None => Some(self.report_for_silent_leader()),
-            Some(_) if !core.cluster_version().rules().surveys_leaders_for_eviction() => {
-                Some(self.legacy_eviction_report(core, now))
-            }
             Some(leader) => {
                 if let Some(poll) = &mut core.memory.pressure.eviction_poll {
                     poll.pending.push(self.group);
@@ -167,15 +163,6 @@ impl Replica {
         let data_bytes = self.last_usage.data_bytes;
         let empty = EvictionReport { group: self.group, ..EvictionReport::default() };
         EvictionReport { data_bytes, unconfirmed_bytes: data_bytes, ..empty }
-    }
-
-    /// Builds a group's eviction report locally in cluster version 5, where the leader's release may be too old to send
-    /// one. No member sees all reads, so the coldest keys are unknown, and groups evict in proportion to their sizes.
-    fn legacy_eviction_report(&mut self, core: &Core, now: Time) -> EvictionReport {
-        let report = EvictionReport { key_sample: Vec::new(), ..self.eviction_report(core, now) };
-        let each = report.evictable_bytes.div_ceil(SAMPLED_KEYS);
-        let key_sample = (0..SAMPLED_KEYS).map(|tie| (EVICTION_RANK_MIN + tie, each)).collect();
-        EvictionReport { key_sample, ..report }
     }
 
     /// On a leader: answers a member's eviction poll with the group's sizes and the coldness of sampled keys.
@@ -218,13 +205,12 @@ impl Replica {
     fn forward_eviction_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
         let Some(leader) = self.raft.leader() else { return };
         let EvictionQuota { bytes, data_bytes_min: data, coldness_min, .. } = quota;
-        let message = if core.cluster_version().rules().surveys_leaders_for_eviction() {
-            MemoryMessage::Evict { bytes, data, coldness_min }
-        } else {
-            let overhead = self.last_usage.state_bytes.saturating_sub(self.last_usage.data_bytes);
-            MemoryMessage::Shrink { bytes: overhead + data }
-        };
-        self.send_memory_message(core, now, leader, message);
+        self.send_memory_message(
+            core,
+            now,
+            leader,
+            MemoryMessage::Evict { bytes, data, coldness_min },
+        );
     }
 }
 

@@ -44,8 +44,7 @@ impl Core {
         has_arriving_slots: bool,
     ) -> Option<ReservationStatus> {
         // A request names sizes of the whole state, so it asks for too much if the group has trimmed since.
-        let may_have_trimmed = machine.has_feeds() && machine.rules().trims_histories();
-        let freed = if may_have_trimmed { ask.size.saturating_sub(machine.bytes()) } else { 0 };
+        let freed = if machine.has_feeds() { ask.size.saturating_sub(machine.bytes()) } else { 0 };
         let (histories, spare) = (self.node_trimmable_bytes(), self.spare_bytes_after_trimming());
         if histories == 0 && freed == 0 {
             return None;
@@ -137,7 +136,7 @@ pub(super) fn propose_trimming(host: &mut Host, now: Time, i: ReplicaIndex, is_p
 impl Replica {
     /// Handles a member's request to trim the group's histories to `bytes_max`.
     pub(super) fn handle_trim_request(&mut self, core: &mut Core, now: Time, bytes_max: u64) {
-        if self.is_trusted_leader() && self.machine.rules().trims_histories() {
+        if self.is_trusted_leader() && !self.awaits_upgrade() {
             let goal = self.memory.eviction.history_bytes_max.get_or_insert(bytes_max);
             *goal = bytes_max.min(*goal);
             core.memory.pressure.schedule_eviction_check(now);

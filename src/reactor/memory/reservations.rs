@@ -38,7 +38,6 @@ impl Replica {
         let entries = indices.rev().map_while(|index| self.raft.entry(Index(index)));
         for entry in entries.filter(|entry| entry.kind == EntryKind::Command) {
             if let Some(allowance) = AllowanceView::from_entry(&entry.payload) {
-                self.memory.log_has_allowances = true;
                 if !self.lanes.has_no_state_machine() && entry.index > self.last_applied_in_log().0
                 {
                     let until = WhenEntryApplied(entry.term, entry.index);
@@ -47,8 +46,7 @@ impl Replica {
                 }
                 break;
             }
-            if let Some(version) = Order::new_cluster_version(&entry.payload) {
-                self.memory.log_has_allowances = version.rules().has_allowances();
+            if Order::new_cluster_version(&entry.payload).is_some() {
                 break;
             }
         }

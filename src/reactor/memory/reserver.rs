@@ -58,19 +58,11 @@ fn headroom_share(core: &Core) -> u64 {
 }
 
 impl Replica {
-    /// Whether each new log entry must say how large it may grow the group's data. This is safe even before this group
-    /// is upgraded: once the cluster version has such limits, every node can parse them.
-    fn entries_need_allowance(&self, core: &Core) -> bool {
-        core.cluster_version().rules().has_allowances()
-            || self.machine.rules().has_allowances()
-            || self.memory.log_has_allowances
-    }
-
     /// Asks the members to reserve memory for the queued commands, if needed. Returns whether the commands can be
     /// proposed now.
     #[inline]
     pub(crate) fn reserve_for_queued_commands(&mut self, core: &mut Core, now: Time) -> bool {
-        if !self.requests.has_queued_commands() || !self.entries_need_allowance(core) {
+        if !self.requests.has_queued_commands() {
             return true;
         }
         if self.memory.eviction.commands_await_eviction {
@@ -175,11 +167,11 @@ impl Replica {
     /// Refreshes whom to ask to reserve memory, after a term or membership change. Returns whether any is unasked.
     fn refresh_memory_request(&mut self, core: &Core) -> bool {
         let term = self.raft.term();
-        let members_of = self.entries_need_allowance(core).then(|| self.raft.configuration_index());
+        let members_of = Some(self.raft.configuration_index());
         // With lanes, a node can restart and propose again within what the state machine sees as one term.
         let proposer = (!self.is_multi_lane()).then_some(core.config.node);
         let reserver = self.memory.reserver.get_or_insert_default();
-        if reserver.term != term || reserver.raft_config_index.is_some() != members_of.is_some() {
+        if reserver.term != term || reserver.raft_config_index.is_none() {
             **reserver = MemoryReserver {
                 term,
                 proposer,
@@ -193,7 +185,7 @@ impl Replica {
         }
         reserver.raft_config_index = members_of;
         let (own, members) = (core.config.node, self.raft.configuration().members());
-        let others = members.filter(|&node| node != own && members_of.is_some());
+        let others = members.filter(|&node| node != own);
         reserver.offers.set_members(others.chain([own]));
         true
     }
@@ -221,9 +213,7 @@ impl Replica {
             .or(for_slots)
             .map_or((0, 0), |(least, needed)| (base + least, base.saturating_add(needed)));
         let desired = base.saturating_add(extra.headroom_bytes).saturating_add(extra.import_bytes);
-        let no_eviction = for_command.is_some()
-            && !reserver.is_worth_evicting(size)
-            && core.cluster_version().rules().can_forbid_eviction();
+        let no_eviction = for_command.is_some() && !reserver.is_worth_evicting(size);
         let number = core.next_id();
         reserver.last_request =
             ReserveRequest { number, size, least, needed, desired, fence, no_eviction };

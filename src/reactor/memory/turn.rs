@@ -169,7 +169,6 @@ impl Replica {
             MemoryMessage::Stalled { bytes } => {
                 self.send_snapshot_if_it_fits(core, now, from, bytes);
             }
-            MemoryMessage::Shrink { bytes } => self.evict_to_state_size(core, now, bytes),
             MemoryMessage::Trim { bytes_max } => self.handle_trim_request(core, now, bytes_max),
             MemoryMessage::Survey { number } => self.answer_poll(core, now, from, number),
             MemoryMessage::Report { number, data, unsure, evictable, spared, ranks } => {

@@ -317,9 +317,7 @@ impl LaneMerger {
         // After an outage the group's clock must jump ahead by the downtime, which only the leader of its first Raft
         // log knows. Use only that log until the jump is logged, or the jump would shorten the TTLs of newly written
         // keys.
-        let lacks_time =
-            !own.clock_state.clock_includes_downtime() && own.machine.rules().counts_outages();
-        if own.is_leader() || lacks_time {
+        if own.is_leader() || !own.clock_state.clock_includes_downtime() {
             return None;
         }
         let lane_with_role = |role| {

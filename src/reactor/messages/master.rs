@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{GroupId, Incarnation, NodeId, Rules, Slot, UserTable};
+use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable};
 use sunstar_placement::{
     BackupEntry, CatalogueChange, Command, Layout, LoadForecast, NodeInfo, NodeLoad, NodeState,
     PlanStatus, PolicyChange, PolicyOverrides, Refusal, check_zone,
@@ -13,7 +13,7 @@ use sunstar_placement::{
 
 use super::admin::{GroupError, GroupRefusal, new_refusal};
 
-/// A node's request to the shard master. Before cluster version 3, nodes exchange only a bare `PlacementOperation`.
+/// A node's request to the shard master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MasterRequest {
@@ -349,24 +349,6 @@ impl PlacementOperation {
                 | O::Fits { .. }
                 | O::Preview { .. }
         )
-    }
-
-    /// Refuses an operation that a node or replica under `rules` might not understand.
-    ///
-    /// # Errors
-    /// If the operation needs cluster version 8, and `rules` are older.
-    pub fn check_supported(&self, rules: Rules) -> Result<(), GroupRefusal> {
-        let what = match self {
-            Self::Force { change } => return change.check_supported(rules),
-            Self::JoinGroup { .. } if !rules.joins_named_groups() => {
-                "a join that names its group or members"
-            }
-            Self::Preview { .. } if !rules.previews_changes() => "a dry run",
-            _ => return Ok(()),
-        };
-        let refusal =
-            new_refusal(GroupError::Refused, format!("{what} needs version 8 of the cluster"));
-        Err(refusal.with_remedy("finish the upgrade of all nodes"))
     }
 
     /// Whether the operation may move slots or replicas. If so, the shard master first checks that it is safe.

@@ -58,8 +58,6 @@ pub(crate) struct Peers {
     pub users_version: u64,
     /// Whether the active cluster version is confirmed, not just read from snapshots at startup (`master/versions`).
     pub is_version_confirmed: bool,
-    /// Whether the cluster is known to have a random ID, which the release of version 1 rejects.
-    pub excludes_first_release: bool,
     /// The nodes of the preferred leader zone, which may include this one; empty if any zone may lead.
     pub leader_zone_nodes: Vec<NodeId>,
     /// What is known of the clocks of nodes that are up.
@@ -118,20 +116,14 @@ impl Peers {
         std::mem::replace(&mut peer.newest_supported_version, newest) != newest
     }
 
-    /// The newest version that a node's program is known to support; version 1 if the node is down
-    /// or has not said.
-    pub(crate) fn assumed_version(&self, node: NodeId) -> ClusterVersion {
-        self.reported_version(node).unwrap_or(ClusterVersion::FIRST)
-    }
-
     pub(crate) fn reported_version(&self, node: NodeId) -> Option<ClusterVersion> {
         self.up.get(&node)?.newest_supported_version
     }
 
-    /// Returns the highest cluster version supported by this node and by all peers that have reported theirs.
+    /// Returns the highest cluster version supported by this node and by all accepted peers that have reported theirs.
     pub(crate) fn common_version_max(&self) -> ClusterVersion {
         let reported = self.up.values().filter_map(|peer| peer.newest_supported_version);
-        reported.fold(self.cluster_versions.newest_supported, Ord::min)
+        reported.filter(|it| it.is_served()).fold(self.cluster_versions.newest_supported, Ord::min)
     }
 
     /// The versions for each batch. Peers take the one in force as confirmed, so until then it is the first.

@@ -62,8 +62,8 @@ pub(crate) struct Broker {
     flush_at: Option<Time>,
     /// The packets to send at the end of the event-loop turn.
     pub(super) outgoing_packets: Vec<(Endpoint, Packet)>,
-    /// The results of the gateway's requests, by ticket; `None` for a rejected request.
-    pub(super) results_for_gateway: Vec<(u64, Option<Vec<PubSubReply>>)>,
+    /// The results of the gateway's requests, by ticket.
+    pub(super) results_for_gateway: Vec<(u64, Vec<PubSubReply>)>,
 }
 
 impl Broker {
@@ -116,11 +116,6 @@ impl Broker {
         let peers = nodes.map(|node| Endpoint::Peer(PeerCore { node, core }));
         let endpoints = self.local_destinations(&batch).chain(peers);
         self.fan_out(now, ticket.map(FanOutRequester::LocalGateway), endpoints, batch);
-    }
-
-    pub(super) fn refuse(&mut self, now: Time, ticket: u64) {
-        self.results_for_gateway.push((ticket, None));
-        self.flush_at = Some(now);
     }
 
     pub(super) fn receive(&mut self, now: Time, from: Endpoint, packet: Packet) {
@@ -274,7 +269,7 @@ impl Broker {
             self.fan_out_jobs.remove(&number).expect("found above");
         match requester {
             FanOutRequester::LocalGateway(ticket) => {
-                self.results_for_gateway.push((ticket, Some(collected_replies)));
+                self.results_for_gateway.push((ticket, collected_replies));
             }
             FanOutRequester::OtherBroker(endpoint, id) => {
                 if let Endpoint::Peer(peer) = endpoint

@@ -3,10 +3,9 @@
 use sunstar_base::{CoreId, NodeId, PeerCore, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::peer::PeerBody;
-use sunstar_wire::pubsub::{Batch, Packet, Recipients, Request, ToBroker, ToGateway};
+use sunstar_wire::pubsub::{Batch, Packet, Recipients, ToBroker, ToGateway};
 
 use super::broker::{Broker, Endpoint, NodeStatus};
-use super::stream::UNREACHABLE_QUEUE_TTL;
 use crate::effects::{CoreMessage, CoreSend, Effects};
 use crate::peers::Peers;
 
@@ -14,7 +13,6 @@ use crate::peers::Peers;
 pub(crate) struct ClusterNodes<'a> {
     pub local_node: NodeId,
     pub shard_map: &'a ShardMap,
-    pub peers: &'a Peers,
 }
 
 impl Broker {
@@ -22,9 +20,6 @@ impl Broker {
         match message {
             ToBroker::BatchReplies(id, answers) => {
                 self.receive(now, Endpoint::Gateway, Packet::Ack(id, answers));
-            }
-            ToBroker::Submit(ticket, _, batch) if nodes.batch_needs_newer_version(&batch, now) => {
-                self.refuse(now, ticket);
             }
             ToBroker::Submit(ticket, audience, batch) => {
                 self.submit_to(nodes, now, Some(ticket), audience, batch);
@@ -58,11 +53,8 @@ impl Broker {
     }
 
     fn send_all(&mut self, peers: &mut Peers, map: &ShardMap, now: Time, effects: &mut Effects) {
-        let understands = |node| {
-            peers.assumed_version(node).max(peers.cluster_versions.in_force).rules().has_pubsub()
-        };
         self.flush(now, |node| match map.node(node) {
-            Some(_) if peers.is_up(node) && understands(node) => NodeStatus::Up,
+            Some(_) if peers.is_up(node) => NodeStatus::Up,
             Some(_) => NodeStatus::Down,
             None => NodeStatus::Removed,
         });
@@ -81,10 +73,10 @@ impl Broker {
                 }
             }
         }
-        effects.pubsub.extend(self.results_for_gateway.drain(..).map(|(ticket, answers)| {
-            let Some(answers) = answers else { return ToGateway::Refused(ticket) };
-            ToGateway::BatchDone(ticket, answers)
-        }));
+        let results = self.results_for_gateway.drain(..);
+        effects
+            .pubsub
+            .extend(results.map(|(ticket, answers)| ToGateway::BatchDone(ticket, answers)));
     }
 
     pub(super) fn submit_to(
@@ -104,24 +96,5 @@ impl Broker {
         };
         let all = all.iter().map(|node| node.id).chain(members.iter().copied());
         self.submit(now, ticket, all.filter(|&node| node != nodes.local_node), batch);
-    }
-}
-
-impl ClusterNodes<'_> {
-    fn batch_needs_newer_version(self, batch: &Batch, now: Time) -> bool {
-        if batch.long_message().is_some() {
-            return !self.peers.cluster_versions.in_force.rules().has_long_messages();
-        }
-        self.is_upgrade_pending(now)
-            && matches!(batch.requests().next(), Some(Request::Publish(..)))
-    }
-
-    /// Whether Pub/Sub is unavailable until the cluster is upgraded. Returns false shortly after a node has come up,
-    /// because a new cluster also starts at an old version, and upgrades within moments.
-    fn is_upgrade_pending(self, now: Time) -> bool {
-        let last_up_at =
-            || self.shard_map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();
-        !self.peers.cluster_versions.in_force.rules().has_pubsub()
-            && last_up_at().is_some_and(|at| now.since(at) >= UNREACHABLE_QUEUE_TTL)
     }
 }

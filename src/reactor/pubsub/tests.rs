@@ -82,7 +82,7 @@ impl Network {
                         broker.outgoing_packets.drain(..).map(|(to, packet)| (own, to, packet)),
                     );
                     let results = broker.results_for_gateway.drain(..);
-                    self.receiver_counts.extend(results.map(|it| it.1.unwrap()[0].subscribers));
+                    self.receiver_counts.extend(results.map(|it| it.1[0].subscribers));
                 }
             }
             for (from, to, packet) in sent {

@@ -16,7 +16,7 @@
 //! their replicas back by themselves.
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, NodeId, SlotSet, Term, Time, WallTime};
+use sunstar_base::{Bytes, GroupId, Index, NodeId, SlotSet, Term, Time, WallTime};
 use sunstar_raft::{Configuration, EntryKind, ForceError};
 use sunstar_wal::{SegmentId, WriteId};
 use sunstar_wire::frame::{FrameKind, trusted_frames};
@@ -49,17 +49,8 @@ pub struct SurvivingReplica {
     pub configuration: Configuration,
     /// The timestamp of the replica's last entry.
     pub last_entry_timestamp: WallTime,
-    /// The cluster version at the end of the replica's log.
-    pub cluster_version: ClusterVersion,
     /// The slots that the replica holds or awaits at the end of its log.
     pub slots: SlotSet,
-}
-
-impl SurvivingReplica {
-    /// Whether, after a forced recovery, the group first agrees with the others on who owns each slot before it serves.
-    pub fn will_reconcile_slot_owners(&self) -> bool {
-        self.cluster_version.rules().reconciles()
-    }
 }
 
 /// What `recover-quorum` writes to one node's logs: the new voters, the groups given up as lost, and timestamps.
@@ -160,11 +151,9 @@ impl OfflineCore {
 
 fn summarize_replica(replica: &Replica) -> SurvivingReplica {
     let (raft, last_index) = (&replica.raft, replica.raft.last_index());
-    let (cluster_version, slots) = version_and_slots_at_log_end(replica);
     SurvivingReplica {
         last_entry_timestamp: raft.last_timestamp(),
-        cluster_version,
-        slots,
+        slots: slots_at_log_end(replica),
         group: replica.group,
         term: raft.term(),
         last_index,
@@ -173,17 +162,16 @@ fn summarize_replica(replica: &Replica) -> SurvivingReplica {
     }
 }
 
-/// Scans a replica's log to predict which cluster version and slots it will have once the log is applied.
-fn version_and_slots_at_log_end(replica: &Replica) -> (ClusterVersion, SlotSet) {
+/// Scans a replica's log to predict which slots it will have once the log is applied.
+fn slots_at_log_end(replica: &Replica) -> SlotSet {
     let (machine, raft) = (&replica.machine, &replica.raft);
-    let (mut version, mut slots) = (machine.cluster_version(), machine.served_slots().clone());
+    let mut slots = machine.served_slots().clone();
     machine.migrating_slots().for_each(|(slot, _)| slots.insert(slot));
     let entries = raft.entries_between(replica.durable.snapshot_index, raft.last_index());
     for entry in entries.into_iter().flatten().filter(|it| it.kind == EntryKind::Command) {
         for frame in trusted_frames(&entry.payload) {
             let order = (frame.kind == FrameKind::Order).then(|| parse_order(&frame).ok()?);
             match order.flatten() {
-                Some(Order::Raise { version: raised, .. }) => version = version.max(raised),
                 Some(Order::BeginEpoch { gained_slots, .. }) => {
                     slots_of(&gained_slots).for_each(|slot| slots.insert(slot));
                 }
@@ -195,5 +183,5 @@ fn version_and_slots_at_log_end(replica: &Replica) -> (ClusterVersion, SlotSet) 
             }
         }
     }
-    (version, slots)
+    slots
 }

@@ -175,10 +175,7 @@ impl Replica {
     /// The bytes that this replica would free if it asked its leader to trim all histories.
     fn trimmable_bytes(&self) -> u64 {
         let bytes = self.machine.history_bytes();
-        let is_trimmable = bytes > 0
-            && self.machine.rules().trims_histories()
-            && self.raft.leader().is_some()
-            && !self.is_memory_stalled();
+        let is_trimmable = bytes > 0 && self.raft.leader().is_some() && !self.is_memory_stalled();
         if is_trimmable { bytes } else { 0 }
     }
 

@@ -76,7 +76,13 @@ impl Replica {
     /// Whether the group must log its forced recovery (`Recovered`) again. The cluster version at that time could not
     /// resolve slot ownership between groups after a recovery, but the current one can.
     pub(crate) fn must_relog_quorum_recovery(&self, in_force: ClusterVersion) -> bool {
-        self.slots.lost_groups_awaiting_upgrade().is_some() && in_force.rules().reconciles()
+        self.slots.lost_groups_awaiting_upgrade().is_some() && in_force.is_served()
+    }
+
+    /// Whether the group has yet to log a version at which clients are served (`master/versions`).
+    #[inline]
+    pub(crate) const fn awaits_upgrade(&self) -> bool {
+        !self.machine.cluster_version().is_served()
     }
 
     /// Whether committed entries wait for memory.

@@ -162,7 +162,7 @@ impl MasterState {
 /// Whether a command adds a node beyond the node limit of older cluster versions.
 fn exceeds_node_limit(master: &Master, command: &Command, version: ClusterVersion) -> bool {
     let map = master.map();
-    let is_full = !version.rules().allows_many_nodes() && map.nodes.len() >= FIRST_NODES_MAX;
+    let is_full = !version.replay_rules().allows_many_nodes() && map.nodes.len() >= FIRST_NODES_MAX;
     is_full && matches!(command, Command::AddNode(node) if map.node(node.id).is_none())
 }
 

@@ -34,7 +34,7 @@ impl ClockTimers {
         i: ReplicaIndex,
     ) {
         let replica = &mut host.replicas[i];
-        if replica.is_leader() && replica.machine.rules().has_dates() {
+        if replica.is_leader() && !replica.awaits_upgrade() {
             let leads = Some((replica.raft.term(), replica.machine.wall_clock_offset()));
             if std::mem::replace(&mut replica.clock_state.last_wall_clock_check, leads) != leads {
                 self.next_wall_clock_check_at = Some(now);
@@ -49,9 +49,8 @@ impl ClockTimers {
         }
         for i in host.indexes() {
             let replica = &host.replicas[i];
-            let has_dates = replica.machine.rules().has_dates();
             let leads = replica.is_trusted_leader() && replica.is_hosted();
-            if !has_dates || !leads || replica.lanes.has_no_state_machine() {
+            if replica.awaits_upgrade() || !leads || replica.lanes.has_no_state_machine() {
                 continue;
             }
             let log_time = host.log_time(i, now);

@@ -84,7 +84,6 @@ impl Replica {
 
     fn defers_key_expiry(&self, now: Time) -> bool {
         self.clock_state.unevictable_bytes_in_pause(now).is_some()
-            && self.machine.rules().passes_time_alone()
     }
 
     /// Proposes an entry without client commands, whose timestamp advances the state machine's clock.

@@ -43,7 +43,7 @@ impl Reactor {
 
     pub(super) fn handle_node_down(&mut self, now: Time, node: NodeId) {
         self.host.core.peers.mark_down(node);
-        self.users.handle_node_down(&self.host.core, node);
+        self.users.handle_node_down(node);
         self.admin.handle_node_down(&mut self.host.core, node);
         self.slot_mover.resend_progress_if_master(&mut self.host, node);
         self.handle_node_up_or_down(now, node);

@@ -38,7 +38,9 @@ impl Reactor {
             Ok(batch) => batch,
             Err(error) => return tracing::warn!(%from, %error, "peer batch refused"),
         };
-        handle_peer_versions(&mut self.host, from.node, batch.cluster_versions());
+        if !handle_peer_versions(&mut self.host, from.node, batch.cluster_versions()) {
+            return;
+        }
         for message in batch.messages() {
             self.handle_peer_message(now, from, message);
         }
@@ -206,7 +208,7 @@ impl Reactor {
         body: &[u8],
     ) {
         if group == META
-            && let Some(asked) = parse_shard_master_request(body)
+            && let Some(asked) = serde_json::from_slice(body).ok()
         {
             return self.send_to_shard_master(now, AdminCaller::OtherNode(from, request), asked);
         }
@@ -273,12 +275,4 @@ impl Reactor {
         let Self { shard_master, host, admin, users, .. } = self;
         shard_master.handle_request(host, admin, users, now, caller, request);
     }
-}
-
-/// Parses a request to the shard master: a bare operation, as sent before cluster version 3, or a
-/// `MasterRequest`.
-fn parse_shard_master_request(body: &[u8]) -> Option<MasterRequest> {
-    let bare = serde_json::from_slice(body)
-        .map(|operation| MasterRequest::Govern { author: None, operation });
-    bare.or_else(|_| serde_json::from_slice(body)).ok()
 }

@@ -13,7 +13,6 @@ use sunstar_wal::BatchNumber;
 use sunstar_wire::map::SlotRun;
 
 use super::Reactor;
-use crate::master::versions::expected_cluster_version;
 use crate::members::operations::describe_members;
 use crate::messages::admin::GroupMembers;
 use crate::replica::Replica;
@@ -323,41 +322,9 @@ impl Reactor {
         self.host.preferred_leader_for_clients(group)
     }
 
-    /// The cluster version that this core knows to be in force.
-    pub fn cluster_version(&self) -> ClusterVersion {
-        self.host.core.cluster_version()
-    }
-
-    /// Whether the cluster version supports atomic cross-group commands. While that is unknown (`None`), a gateway
-    /// waits instead of splitting them by group: waiting at worst gives an error, but splitting silently loses
-    /// atomicity.
-    pub fn supports_atomic_commit(&self, now: Time) -> Option<bool> {
-        let has_holds = self.cluster_version().rules().has_holds();
-        let is_known =
-            self.host.core.peers.is_version_confirmed && self.awaited_version(now).is_none();
-        (has_holds || is_known).then_some(has_holds)
-    }
-
-    /// Returns the version that a gateway's clients should wait for: while the one in force is not confirmed, or would
-    /// split their transactions and is about to be left.
-    pub fn awaited_version(&self, now: Time) -> Option<ClusterVersion> {
-        let in_force = self.cluster_version();
-        if self.host.core.peers.is_version_confirmed && in_force.rules().has_holds() {
-            return None;
-        }
-        Some(self.expected_cluster_version(now)).filter(|&expected| expected > in_force)
-    }
-
-    /// Tells the reactor whether its cluster is known to have a random ID. Such a cluster never stays at version 1 for
-    /// the sake of a node that is down.
-    pub const fn set_has_random_cluster_id(&mut self, is_random: bool) {
-        self.host.core.peers.excludes_first_release = is_random;
-    }
-
-    /// Returns the cluster version that the groups run or are about to upgrade to. A new cluster runs version 1 for a
-    /// moment before it upgrades, and its first clients should not see that.
-    pub fn expected_cluster_version(&self, now: Time) -> ClusterVersion {
-        expected_cluster_version(&self.host.core, now)
+    /// The cluster version that is in force. `None` until this core has confirmed one at which clients are served.
+    pub fn cluster_version(&self) -> Option<ClusterVersion> {
+        self.host.core.peers.is_version_confirmed.then(|| self.host.core.cluster_version())
     }
 
     /// Returns how long to wait after recovery for the wall clock to catch up with the last log entries' times.

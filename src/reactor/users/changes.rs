@@ -1,7 +1,6 @@
 //! Changes ACL users at the shard master: logs the new user table, and answers once enough nodes have it.
 
 use sunstar_base::limits::USER_TABLE_MAX;
-use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{Micros, Time, UserTable};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
@@ -33,11 +32,6 @@ impl AclUserReplicator {
         caller: AdminCaller,
         table: &UserTable,
     ) -> Result<(), GroupRefusal> {
-        let version = host.replicas[i].machine.cluster_version();
-        let has_settings = !ClusterSettings::in_table(&table.bytes).is_empty();
-        if !version.rules().has_users() || has_settings && !version.rules().has_settings() {
-            return Err(new_refusal(GroupError::NotReady, "the shard master is still recovering"));
-        }
         if !(1..=USER_TABLE_MAX).contains(&table.bytes.len()) {
             let message = format!("a table of users has 1 to {USER_TABLE_MAX} bytes");
             return Err(new_refusal(GroupError::Invalid, message));

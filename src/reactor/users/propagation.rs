@@ -47,12 +47,9 @@ impl AclUserReplicator {
         }
     }
 
-    /// Forgets which versions of the ACL user table a down node has, as that may become stale. Before cluster version 3
-    /// they are kept: users cannot change, and an older release would not answer if asked again.
-    pub(crate) fn handle_node_down(&mut self, core: &Core, node: NodeId) {
-        if core.cluster_version().rules().has_users() {
-            self.versions_by_node.remove(&node);
-        }
+    /// Forgets which versions of the ACL user table a down node has, as that may become stale.
+    pub(crate) fn handle_node_down(&mut self, node: NodeId) {
+        self.versions_by_node.remove(&node);
         self.schedule_sync();
     }
 

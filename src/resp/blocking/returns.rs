@@ -1,9 +1,9 @@
 //! Pushes popped elements back if their client has disconnected or their reply was never written.
 //!
 //! ```text
-//! the step in flight ──it waits, or the group keeps the reply──▶ RETURN ──an older group──▶ CANCEL
-//!         │ a reply that the group does not keep                   │ a reply                  │
-//!         └────────────────────────────────────────────────────────┴──▶ PUSH ──an older group──▶ LPUSH, RPUSH, ZADD
+//! the step in flight ──it waits, or the group keeps the reply──▶ RETURN
+//!         │ a reply that the group does not keep                   │ a reply
+//!         └────────────────────────────────────────────────────────┴──▶ PUSH
 //! ```
 //!
 //! One step is in flight at a time, and a step is repeated only if it certainly did nothing. So an element goes back at
@@ -72,16 +72,13 @@ impl PoppedElementDelivery {
 
     fn send_push_back_request(&mut self, cx: &mut Context, it: PopPushBack) {
         let wait = &it.reply.wait;
-        let block_call = |name| (wait.slot, Rope::from(wait.encode_block_subcommand(name)));
         let (slot, call) = match (it.step, it.push_calls.last()) {
             (PushBackStep::UndoPop, Some((slot, push))) => {
                 let mut call = Rope::from(call_of(["BLOCK", "PUSH", &wait.id]));
                 call.append(push);
                 (*slot, call)
             }
-            (PushBackStep::PushWithoutWaitId, Some(push)) => push.clone(),
-            (PushBackStep::ReturnElements, _) => block_call("RETURN"),
-            _ => block_call("CANCEL"),
+            _ => (wait.slot, Rope::from(wait.encode_block_subcommand("RETURN"))),
         };
         // Submitting fails only if the keys nearly fill a request. The group then rejected the blocking command too, so
         // there is nothing to push back.

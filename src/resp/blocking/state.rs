@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{Slot, Time};
-use sunstar_client::Rejection;
 
 use crate::connection::{Pending, PopReply, WaitOutcome};
 use crate::protocol::Rope;
@@ -44,9 +43,7 @@ pub(crate) enum PushBackStep {
     /// The blocking command's own request, sent before the client disconnected, is still in flight.
     PopInFlight,
     ReturnElements,
-    CancelBlockingPop,
     UndoPop,
-    PushWithoutWaitId,
 }
 
 pub(crate) enum PushBackAction {
@@ -79,31 +76,22 @@ impl PopPushBack {
 
     pub(super) fn handle_outcome(&mut self, progress: WaitOutcome) -> PushBackAction {
         use PushBackAction::{Done, Failed, Retry, SendNextRequest};
-        use PushBackStep::{
-            CancelBlockingPop, PopInFlight, PushWithoutWaitId, ReturnElements, UndoPop,
-        };
+        use PushBackStep::{PopInFlight, UndoPop};
         let has_prefix = |text: &[u8]| matches!(&progress, WaitOutcome::Replied { reply, .. } if reply.starts_with(text));
-        let (is_older, is_full, is_error) =
-            (has_prefix(b"-ERR syntax"), has_prefix(b"-OOM"), has_prefix(b"-"));
+        let (is_full, is_error) = (has_prefix(b"-OOM"), has_prefix(b"-"));
         let popped = &mut self.reply;
         match (self.step, progress) {
             (PopInFlight, WaitOutcome::Waiting(_) | WaitOutcome::UnknownOutcome) => {
                 popped.is_stored_in_group = true;
             }
             (PopInFlight, WaitOutcome::Rejected(_)) => {}
-            // A leader of an older release does not know the push-back request `RETURN`, and rejects it if memory is full.
-            (ReturnElements, WaitOutcome::Rejected(Rejection::MemoryFull)) => {
-                return self.advance_to_step(CancelBlockingPop);
-            }
-            (ReturnElements, _) if is_older => return self.advance_to_step(CancelBlockingPop),
-            (UndoPop, _) if is_older => return self.advance_to_step(PushWithoutWaitId),
             (_, WaitOutcome::Rejected(_)) => return Retry,
             (step, _) if is_full && step != PopInFlight => return Retry,
-            (UndoPop | PushWithoutWaitId, WaitOutcome::Replied { .. }) if !is_error => {
+            (UndoPop, WaitOutcome::Replied { .. }) if !is_error => {
                 self.push_calls.pop();
                 return if self.push_calls.is_empty() { Done } else { SendNextRequest };
             }
-            (UndoPop | PushWithoutWaitId, _) | (_, WaitOutcome::UnknownOutcome) => return Failed,
+            (UndoPop, _) | (_, WaitOutcome::UnknownOutcome) => return Failed,
             (_, WaitOutcome::Replied { reply, is_stored_in_group }) => {
                 (popped.reply, popped.is_stored_in_group) = (reply, is_stored_in_group);
             }
@@ -112,10 +100,5 @@ impl PopPushBack {
             (_, WaitOutcome::Cancelled | WaitOutcome::Waiting(_)) => return Done,
         }
         if self.choose_first_request() { SendNextRequest } else { Done }
-    }
-
-    const fn advance_to_step(&mut self, step: PushBackStep) -> PushBackAction {
-        self.step = step;
-        PushBackAction::SendNextRequest
     }
 }

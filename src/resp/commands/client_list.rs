@@ -34,9 +34,7 @@ pub(super) fn run_client_query(
         CoreQuery::Kill(filter) => (ReplyFormat::Count, filter.has_id_or_address()),
         _ => (ReplyFormat::Count, true),
     };
-    let cx = &gateway.cx;
-    let can_query_other_nodes = cx.topology.map.nodes.len() > 1 && cx.rules.lists_all_clients();
-    if is_global && state.mode().proxies() && can_query_other_nodes {
+    if is_global && state.mode().proxies() && gateway.cx.topology.map.nodes.len() > 1 {
         let batch = Request::Command(state.client.id, &args.to_request()).into();
         return Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format));
     }

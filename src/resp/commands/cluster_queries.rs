@@ -1,7 +1,6 @@
 //! Cluster-wide commands, which reach every gateway over the Pub/Sub transport (`schema/pubsub.md`, request 7).
 //!
-//! Releases before cluster version 6 parse every such request as a `CLIENT` subcommand. So other commands are given
-//! names that `CLIENT` rejects, which keeps old nodes from misreading them.
+//! Such a request is a `CLIENT` subcommand, or has a name that `CLIENT` rejects.
 
 use sunstar_wire::pubsub::{Batch, PubSubReply, Request, ToBroker};
 use sunstar_wire::resp::RequestParser;
@@ -72,7 +71,7 @@ fn execute_forwarded(
 
 /// Sends names of masters to all gateways, because a client asks one Sentinel for its master, and may listen to any other.
 pub(super) fn broadcast_master_names(gateway: &mut Gateway, names: &[String]) {
-    if names.is_empty() || !gateway.cx.rules.lists_all_clients() {
+    if names.is_empty() {
         return;
     }
     let mut batch = Batch::default();
@@ -92,7 +91,6 @@ pub(super) fn request_cluster_key_counts(gateway: &mut Gateway, caller: u64) {
         view.leader(group) == Some(view.node) && view.map.lanes_of(group).all(|it| it == group)
     };
     if view.map.nodes.len() > 1
-        && cx.rules.lists_all_clients()
         && cx.has_majority()
         && cx.availability.facts.loading.is_none()
         && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))

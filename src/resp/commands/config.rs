@@ -5,23 +5,19 @@
 
 use sunstar_acl::{DEFAULT_USER, Edit};
 use sunstar_base::Time;
-use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS};
+use sunstar_base::settings::ClusterSettings;
 use sunstar_wire::pubsub::KeyspaceEventsConfig;
 use tracing::level_filters::LevelFilter;
 
 use super::acl::edit_users;
 use super::config_table::{
-    ConfigChanges, Setting, all_settings, invalid_settings, settings_with_aliases, value_of,
+    ConfigChanges, all_settings, invalid_settings, settings_with_aliases, value_of,
 };
 use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
 use crate::node::{AcceptingListener, ChangeTime, LOG_LEVELS, Parameter, ParameterChange};
 use crate::protocol::{Args, Handled, SYNTAX_ERROR, WriteFields, patterns};
-use crate::pubsub::parse_event_classes;
-
-const VERSION_TOO_OLD: &str =
-    "ERR storing a setting needs cluster version 5: finish the upgrade of all nodes";
 
 pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let found =
@@ -50,20 +46,13 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     let ConfigChanges { node_parameters, cluster_settings } =
         parse_changes(gateway, state.client.listener, args)?;
     let query = config_set_query(gateway, node_parameters, true);
-    if !cluster_stores_settings(gateway) {
-        config_set_before_version_5(gateway, state, &cluster_settings, query)
-    } else if password.is_some() {
+    if password.is_some() {
         store_and_broadcast(gateway, state, Edit::ClearRequirepass(cluster_settings), query)
     } else if cluster_settings.is_empty() {
         Ok(gateway.run_on_cores(state, query))
     } else {
         store_and_broadcast(gateway, state, Edit::ConfigSet(cluster_settings), query)
     }
-}
-
-/// Whether the cluster can persist `CONFIG` settings. Having some proves it, even before its version is known.
-fn cluster_stores_settings(gateway: &Gateway) -> bool {
-    gateway.cx.rules.has_settings() || !gateway.cx.cluster_settings.is_empty()
 }
 
 /// Stores a change of cluster-wide settings, and then broadcasts `query` to this node's cores.
@@ -75,29 +64,6 @@ fn store_and_broadcast(
 ) -> Handled {
     let status = edit_users(gateway, state, edit)?;
     gateway.broadcasts.unsent.back_mut().expect("it was just asked").follow_up = Some(query);
-    Ok(status)
-}
-
-/// `CONFIG SET` before cluster version 5, which cannot store cluster-wide settings. `notify-keyspace-events` is sent to
-/// the other nodes instead, and changes to other such settings are rejected.
-fn config_set_before_version_5(
-    gateway: &mut Gateway,
-    state: &mut Connection,
-    named: &ClusterSettings,
-    query: CoreQuery,
-) -> Handled {
-    let differs = |setting @ (name, _): Setting| {
-        let present = || value_of(gateway, state.client.listener, setting);
-        *name != KEYSPACE_EVENTS && named.get(name).is_some_and(|value| value != present())
-    };
-    if all_settings().any(differs) {
-        return Err(VERSION_TOO_OLD.into());
-    }
-    let status = gateway.run_on_cores(state, query);
-    if let Some(text) = named.get(KEYSPACE_EVENTS) {
-        let letters = parse_event_classes(text).expect("it was read");
-        gateway.pubsub.broadcast_events_config(&mut gateway.cx, &mut gateway.broadcasts, letters);
-    }
     Ok(status)
 }
 
@@ -167,11 +133,6 @@ pub(super) fn config_rewrite(
         node_parameters.extend(kind.parse_parameters(&value).unwrap_or_default());
         cluster_settings.set(name, &value);
     }
-    let has_settings =
-        !cluster_settings.is_empty() || gateway.pubsub.keyspace_events_config.classes != 0;
-    if has_settings && !cluster_stores_settings(gateway) {
-        return Err(VERSION_TOO_OLD.into());
-    }
     if cluster_settings.is_empty() {
         return Ok(state.reply_ok());
     }
@@ -232,18 +193,5 @@ impl Gateway {
         let parameters = &self.cx.stats.node_parameters;
         let is_changed = parameters.is_changed(Parameter::LogLevel);
         is_changed.then(|| FILTERS[parameters.get_usize(Parameter::LogLevel)])
-    }
-
-    /// Returns the `notify-keyspace-events` setting if it should be stored now, because it was set while the cluster
-    /// version was too old to store settings.
-    pub fn keyspace_events_to_store(&self) -> Option<ClusterSettings> {
-        let KeyspaceEventsConfig { classes, to_all_nodes, .. } = self.pubsub.keyspace_events_config;
-        let is_stored = || self.cx.cluster_settings.get(KEYSPACE_EVENTS).is_some();
-        if classes == 0 || !cluster_stores_settings(self) || is_stored() {
-            return None;
-        }
-        let mut changes = ConfigChanges::default();
-        changes.add_keyspace_events(classes, to_all_nodes);
-        Some(changes.cluster_settings)
     }
 }

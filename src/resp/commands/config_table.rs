@@ -39,7 +39,7 @@ pub(super) enum SettingKind {
     MaxMemory,
     /// `min-replicas-to-write`, which the cluster stores. It cannot exceed the number of followers in a write quorum.
     MinReplicas,
-    /// `notify-keyspace-events`, which the cluster stores from version 5 on.
+    /// `notify-keyspace-events`.
     KeyspaceEvents,
 }
 
@@ -322,15 +322,6 @@ impl ConfigChanges {
         let replicas = gateway.cx.topology.write_quorum_followers();
         match kind {
             ReadOnly(_) if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
-            // Older releases would ignore `acl-pubsub-default` and `min-replicas-to-write`.
-            _ if (*name == PUBSUB_DEFAULT_SETTING || matches!(kind, MinReplicas))
-                && !gateway.cx.rules.has_provisioning_settings() =>
-            {
-                if kind.normalize(text)? != value_of(gateway, listener, setting) {
-                    let error = "it needs cluster version 6: finish the upgrade of all nodes";
-                    return Err(error.to_owned());
-                }
-            }
             MinReplicas if text.parse().is_ok_and(|it: usize| it > replicas) => {
                 return Err(format!(
                     "argument must be at most {replicas}, the other replicas in a majority of the smallest group: raise the number of replicas first"

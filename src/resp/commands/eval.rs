@@ -44,7 +44,7 @@ pub(super) fn run_script(gateway: &mut Gateway, state: &mut Connection, args: Ar
     let Gateway { router, cx, scripts, .. } = gateway;
     let slots = &mut scripts.key_slots_buffer;
     slots.clear();
-    keys::list_slots(command, cx.rules, declared_script_keys(command, args), slots)
+    keys::list_slots(command, declared_script_keys(command, args), slots)
         .map_err(|error| cx.reject(state, command, &error.text()))?;
     let traits = Traits::ANY_KEYS
         | Traits::READS.only_if(mode == AccessMode::Read)
@@ -74,7 +74,7 @@ pub(super) fn write_script_call(
         return Err("ERR Can not execute a script with write flag using *_ro command.".into());
     }
     let reads = command.is_read() || flags.no_writes;
-    let is_named = source.text.len() > INLINE_SCRIPT_BYTES_MAX && gateway.cx.rules.keeps_scripts();
+    let is_named = source.text.len() > INLINE_SCRIPT_BYTES_MAX;
     let mut words = script_flags(gateway, state, flags.allow_oom);
     if !reads && !gateway.pubsub.audience.is_empty() {
         add_receiver_counts(gateway, &source, args.skip(3), &mut words);
@@ -98,14 +98,10 @@ pub(super) fn write_script_call(
 /// Returns the flags of a script call. The client's ID, which is used to log ACL denials, is only sent for restricted users.
 fn script_flags(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<u8> {
     let mut words = Vec::from_iter(allows_oom.then(|| ALLOW_OOM.to_vec()));
-    if gateway.cx.rules.observes_scripts() {
-        let is_restricted =
-            state.auth.login.as_ref().is_some_and(|it| !it.user().has_all_permissions());
-        if is_restricted {
-            words.push([CLIENT_ID_PREFIX, state.client.id.to_string().as_bytes()].concat());
-        }
-        words.extend(gateway.monitors.is_active().then(|| MONITOR_FLAG.to_vec()));
+    if state.auth.login.as_ref().is_some_and(|it| !it.user().has_all_permissions()) {
+        words.push([CLIENT_ID_PREFIX, state.client.id.to_string().as_bytes()].concat());
     }
+    words.extend(gateway.monitors.is_active().then(|| MONITOR_FLAG.to_vec()));
     words.join(&b' ')
 }
 

@@ -15,8 +15,7 @@ pub(super) fn read(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     if let Some(reader) = state.blocking.feed_reader.clone() {
         return resume(cx, state, &reader, args);
     }
-    let blocking = parse_blocking_read(cx, state, args).filter(|_| cx.rules.has_feeds());
-    let Some((query, deadline)) = blocking else {
+    let Some((query, deadline)) = parse_blocking_read(cx, state, args) else {
         return router.run_keyed_subcommand(cx, state, args);
     };
     if let Some(error) = redirection(cx, state, &query) {

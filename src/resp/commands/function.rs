@@ -14,7 +14,7 @@ use sunstar_wire::resp::Writer;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, EarlyExit, Failure, Handled, Refusal, Verdict, WriteFields, patterns};
+use crate::protocol::{Args, EarlyExit, Handled, Verdict, WriteFields, patterns};
 use crate::routing::{REGISTRY_READ_COMMAND, REGISTRY_WRITE_COMMAND};
 use crate::scripts::{Libraries, LibrarySnapshot, LoadedLibrary, ScriptOrFunction};
 
@@ -44,7 +44,7 @@ fn current_libraries(
         gateway.router.query_script_registry(&mut gateway.cx, state, &words)
     };
     match outcome {
-        Ok(None) | Err(EarlyExit::Failed(Failure::Refused(Refusal::NoScriptRegistry))) => {}
+        Ok(None) => {}
         Ok(Some(record)) => known.libraries = refresh_library_cache(gateway, state, &record)?,
         Err(it @ (EarlyExit::Failed(_) | EarlyExit::Answered(_))) => return Err(it),
         Err(EarlyExit::Wait) => {

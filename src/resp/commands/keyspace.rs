@@ -368,9 +368,7 @@ impl MultiStepJob for Flush {
             steps.count_keys_from(&self.slots, page.next_slot, SLOT_COUNT);
             Ok(())
         });
-        // Keep the error for `finish`, unless the group did not know the command. That happens before cluster version
-        // 3, where only database 0 exists, so there is nothing else to flush.
-        self.error = taken.err().filter(|it| !it.is_unknown_call()).or(self.error.take());
+        self.error = taken.err().or(self.error.take());
         Ok(())
     }
 

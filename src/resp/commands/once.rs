@@ -57,7 +57,7 @@ fn validate_inner_command(
     }
     let keys = keys::command_keys(inner, own).filter(|key| !key.is_empty() || !inner.runs_script());
     let mut slots = vec![keys::checked_slot(args.at(1)).map_err(KeyError::text)?];
-    keys::list_slots(inner, gateway.cx.rules, keys, &mut slots).map_err(KeyError::text)?;
+    keys::list_slots(inner, keys, &mut slots).map_err(KeyError::text)?;
     // Reject a sequence number that ends in `?`, because that suffix internally marks an attempt of a blocking command.
     if args.at(3).ends_with(b"?") { Err(NOT_AN_INTEGER.to_owned()) } else { Ok((inner, slots)) }
 }

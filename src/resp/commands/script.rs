@@ -45,7 +45,7 @@ pub(super) fn script_by_source(
         return Ok(gateway.scripts.cache.insert(source)?);
     }
     match gateway.router.query_script_registry(&mut gateway.cx, state, &words) {
-        Err(EarlyExit::Failed(failure)) if failure != Refusal::NoScriptRegistry.into() => {}
+        Err(EarlyExit::Failed(_)) => {}
         outcome => _ = outcome?,
     }
     Ok(gateway.scripts.cache.insert(source)?)

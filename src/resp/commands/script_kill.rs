@@ -31,10 +31,7 @@ const STOPPED_MARKER: &[u8] = b"stopped";
 
 pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let cx = &mut gateway.cx;
-    if cx.topology.map.groups.len() == 1
-        || !cx.rules.has_rehearsals()
-        || !cx.rules.lists_all_clients()
-    {
+    if cx.topology.map.groups.len() == 1 {
         return ask_groups_if_script_stopped(gateway, state, gateway.cx.now);
     }
     let prefetch = state.prefetched_data.get_or_insert_default();

@@ -17,7 +17,7 @@ use sunstar_base::Slot;
 use sunstar_client::{Completion, Outcome, Place, Rejection};
 
 use super::pending::Pending;
-use crate::plan::{AccessMode, PipelineOrderScope};
+use crate::plan::AccessMode;
 
 /// Pipelined reads go through the Raft log only while their replies average at most this many bytes. Larger ones cost
 /// too much: replicas hash and store each reply, and each megabyte of replies needs another round trip.
@@ -98,12 +98,8 @@ impl PipelineRetry {
     }
 
     /// Whether retrying `pending` could break the pipeline's order, because a later command may already have run.
-    pub(crate) fn later_command_may_have_run(
-        &self,
-        pending: &Pending,
-        order: PipelineOrderScope,
-    ) -> bool {
-        let is_ordered = |slot| order != PipelineOrderScope::None || slot == pending.access.slot;
+    pub(crate) fn later_command_may_have_run(&self, pending: &Pending, keeps_order: bool) -> bool {
+        let is_ordered = |slot| keeps_order || slot == pending.access.slot;
         self.maybe_executed
             .iter()
             .any(|&(slot, index)| is_ordered(slot) && index > pending.reply_position)

@@ -15,8 +15,8 @@ use super::read_window::{REPLY_BYTES_TARGET, ReadWindow};
 use super::replies::Replies;
 use super::speculation::{SPECULATIVE_READS_MAX, Speculation, SpeculationLoad, WIDE_READS_MAX};
 use crate::plan::{
-    AccessMode, AccessSet, BatchRouting, CommitSharing, OneGroupCallKind, PipelineOrderScope, Plan,
-    Route, SlotAccess, Traits,
+    AccessMode, AccessSet, BatchRouting, CommitSharing, OneGroupCallKind, Plan, Route, SlotAccess,
+    Traits,
 };
 
 /// The maximum writes in a connection's first pipelined batch. The limit doubles while replies are small.
@@ -48,9 +48,9 @@ pub(crate) struct PipelineBatch {
     pub(crate) closed_loop: ClosedLoopDetector,
     /// The arguments of the batch's commands, for the slow log.
     pub(crate) slow_log_args: InFlightArgs,
-    /// How the commands are kept in order. It is set before the first command is added.
-    pub(crate) order_scope: PipelineOrderScope,
-    /// The shard map. It is set only while commands are added under `PipelineOrderScope::WithinGroup`, and if several groups own slots.
+    /// Whether the commands keep their order between slots.
+    pub(crate) keeps_order: bool,
+    /// The shard map. It is set only while commands are added that keep their order, and if several groups own slots.
     shard_map: Option<Rc<ShardMap>>,
     /// The commands that wait to be sent; `None` until one has been queued.
     pub(crate) queue: Option<Box<CommandQueue>>,
@@ -99,7 +99,7 @@ impl Default for PipelineBatch {
             reads_via_log: ReadsViaLogPolicy::default(),
             closed_loop: ClosedLoopDetector::default(),
             slow_log_args: InFlightArgs::default(),
-            order_scope: PipelineOrderScope::None,
+            keeps_order: false,
             shard_map: None,
             queue: None,
             deferred_publishes: Vec::new(),
@@ -135,13 +135,8 @@ pub(crate) enum UnsentWorkKind {
 impl PipelineBatch {
     /// Starts accepting commands. `map` is `None` if one group owns all slots.
     #[inline]
-    pub(crate) fn start_accepting(
-        &mut self,
-        order: PipelineOrderScope,
-        map: Option<&Rc<ShardMap>>,
-    ) {
-        (self.order_scope, self.shard_map) =
-            (order, map.filter(|_| order == PipelineOrderScope::WithinGroup).cloned());
+    pub(crate) fn start_accepting(&mut self, keeps_order: bool, map: Option<&Rc<ShardMap>>) {
+        (self.keeps_order, self.shard_map) = (keeps_order, map.filter(|_| keeps_order).cloned());
     }
 
     /// Stops accepting commands.
@@ -161,8 +156,7 @@ impl PipelineBatch {
         self.in_flight == 0
             || self.routing == BatchRouting::SendImmediately
                 && self.has_capacity(access.mode)
-                && (self.order_scope == PipelineOrderScope::None
-                    || self.can_append_in_order(access))
+                && (!self.keeps_order || self.can_append_in_order(access))
                 && self.used_slots.allows(self.slot_access_for_ordering(access))
     }
 
@@ -224,8 +218,7 @@ impl PipelineBatch {
     /// Whether speculative reads may follow: the batch is full, and has only reads.
     pub(crate) fn may_speculate(&self, cluster_group_count: usize) -> bool {
         let reads = self.used_slots.command_count(AccessMode::Read);
-        let has_one_group = self.routing == BatchRouting::SendImmediately
-            && self.order_scope != PipelineOrderScope::None;
+        let has_one_group = self.routing == BatchRouting::SendImmediately && self.keeps_order;
         let has_few_groups = has_one_group || cluster_group_count <= SPECULATION_GROUPS_MAX;
         reads == self.in_flight && reads >= self.reads_max && has_few_groups
     }
@@ -315,7 +308,7 @@ impl PipelineBatch {
     /// Whether the group must run the next command only if it has run the previous one, to keep the pipeline in order.
     #[inline]
     pub(crate) fn must_chain_next(&self) -> bool {
-        self.order_scope == PipelineOrderScope::WithinGroup && self.in_flight > 0
+        self.keeps_order && self.in_flight > 0
     }
 
     /// Returns what is due to be sent next: queued commands or deferred `PUBLISH`es. `None` while a response is
@@ -380,9 +373,6 @@ impl PipelineBatch {
     #[inline]
     fn can_append_in_order(&self, access: SlotAccess) -> bool {
         let first = self.first_command_access;
-        if self.order_scope == PipelineOrderScope::WithinSlot {
-            return first.slot.is_some() && first.slot == access.slot;
-        }
         let (Some(first), Some(target)) = (first.destination_slot, access.destination_slot) else {
             return false;
         };
@@ -390,7 +380,7 @@ impl PipelineBatch {
     }
 
     fn slot_access_for_ordering(&self, access: SlotAccess) -> SlotAccess {
-        let is_alike = self.order_scope == PipelineOrderScope::WithinGroup && access.slot.is_some();
+        let is_alike = self.keeps_order && access.slot.is_some();
         if is_alike { access.mode.on_slot(Slot::default()) } else { access }
     }
 
@@ -415,8 +405,7 @@ impl PipelineBatch {
 
     /// Returns the number of commands in flight if they span several slots and must keep their order; otherwise 0.
     pub(crate) fn cross_slot_ordered_count(&self) -> usize {
-        let is_ordered =
-            self.commands_outside_first_slot > 0 && self.order_scope != PipelineOrderScope::None;
+        let is_ordered = self.commands_outside_first_slot > 0 && self.keeps_order;
         if is_ordered { self.in_flight } else { 0 }
     }
 

@@ -6,7 +6,7 @@ use sunstar_wire::resp::RequestParser;
 
 use super::state::Context;
 use crate::connection::{CommandQueue, Connection, Pending, QueueReason, QueuedCommand};
-use crate::plan::{AccessMode, AccessSet, PipelineOrderScope};
+use crate::plan::{AccessMode, AccessSet};
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, keys};
 use crate::stats::Timing;
 
@@ -68,9 +68,9 @@ impl Context {
                 parked.keep_out_of_log();
             }
         }
-        let (mut reached, order) = (AccessSet::default(), state.batch.order_scope);
+        let (mut reached, keeps_order) = (AccessSet::default(), state.batch.keeps_order);
         let is_overtaken =
-            |it: &QueuedCommand| fallback.later_command_may_have_run(&it.pending, order);
+            |it: &QueuedCommand| fallback.later_command_may_have_run(&it.pending, keeps_order);
         self.calls.client.share_stream(true);
         for _ in 0..count {
             let can_send =
@@ -91,7 +91,7 @@ impl Context {
                 reached.add(pending.access);
                 let request = &fallback.raw_commands[pending.command_input_offset..];
                 self.resubmit(state, pending, request);
-                self.calls.client.chain(order == PipelineOrderScope::WithinGroup);
+                self.calls.client.chain(keeps_order);
             }
         }
         self.calls.client.share_stream(false);

@@ -3,9 +3,7 @@
 use std::net::SocketAddr;
 
 use sunstar_acl::LoginError;
-use sunstar_base::{
-    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, Micros, NodeId, PeerCore, Time,
-};
+use sunstar_base::{AlignedBuf, Change, ConnectionId, Micros, NodeId, Rules, Time};
 use sunstar_txn::Unfinished;
 use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::ToGateway;
@@ -16,7 +14,7 @@ use crate::connection::{CancelReason, Client, Connection};
 use crate::context::{LoadingProgress, Output};
 use crate::gateway::Gateway;
 use crate::node::{ChangeTime, NodeStats, Parameter, ParameterChange, RedisMode, TopologyView};
-use crate::plan::{CrossGroupPolicy, PipelineOrderScope};
+use crate::plan::CrossGroupPolicy;
 use crate::pool::Part;
 use crate::routing::end_cross_group_wait;
 use crate::stats::{CrossGroupTotals, GatewayTotals};
@@ -45,26 +43,11 @@ impl Gateway {
         self.cx.calls.client.see_leaders(&|group| view.leader(group), &|node| view.is_up(node));
     }
 
-    /// Sets the cluster version that is in force. While a later one is `awaited`, commands that depend on it wait.
-    pub fn follow_cluster_version(
-        &mut self,
-        in_force: ClusterVersion,
-        awaited: Option<ClusterVersion>,
-    ) {
-        self.cx.availability.awaits_version = awaited.is_some();
-        self.set_cluster_version(awaited.unwrap_or(in_force));
-    }
-
-    /// Sets the cluster version by which commands are checked and planned. The default is the newest version.
-    pub fn set_cluster_version(&mut self, version: ClusterVersion) {
-        self.cx.rules = version.rules();
-        if self.cx.rules.has_rehearsals() {
-            self.router.txn_context.rehearsal_rules.set(self.cx.rules);
-        }
-        self.cx.calls.client.mark_chains(self.cx.rules.stops_chains());
-        let own = PeerCore { node: self.cx.topology.node, core: CoreId(self.cx.settings.core) };
-        let own = self.cx.rules.relays_hang_ups().then_some(own);
-        self.cx.calls.client.limit_links(own, self.cx.settings.core_count);
+    /// Sets the rules by which commands are served. While there are none, commands that depend on them wait. The default
+    /// is those of the newest version.
+    pub fn set_rules(&mut self, rules: Option<Rules>) {
+        self.cx.availability.awaits_version = rules.is_none();
+        self.cx.rules = rules.unwrap_or(self.cx.rules);
     }
 
     /// Sets the initial values of `proto-max-bulk-len` and `client-query-buffer-limit`.
@@ -446,17 +429,10 @@ impl Gateway {
         }
     }
 
-    /// Makes cross-group commands atomic, which needs cluster version 4. The driver must then call
+    /// Makes cross-group commands atomic. The driver must then call
     /// [`resolve_abandoned_txns`](Self::resolve_abandoned_txns).
     pub const fn enable_cross_group_txns(&mut self) {
         self.router.policy.cross_group = CrossGroupPolicy::Atomic;
-    }
-
-    /// Reverts to non-atomic, per-slot execution of cross-group commands, because the cluster version is too old.
-    pub const fn disable_cross_group_txns(&mut self) {
-        if matches!(self.router.policy.cross_group, CrossGroupPolicy::Atomic) {
-            self.router.policy.cross_group = CrossGroupPolicy::SplitBySlot;
-        }
     }
 
     /// Commits or aborts the cross-group transactions in `unfinished` (this core's list) whose coordinator is gone. If any
@@ -493,8 +469,8 @@ impl Gateway {
 
     /// Whether a non-cluster client's pipelined commands execute in order even when they go to different slots.
     pub fn keeps_pipeline_order(&self) -> bool {
-        let scope = || self.router.pipeline_order_scope(&self.cx, RedisMode::Plain);
-        self.cx.listeners.has_plain_listener() && scope() != PipelineOrderScope::None
+        self.cx.listeners.has_plain_listener()
+            && self.router.orders_pipelines(&self.cx, RedisMode::Plain)
     }
 
     /// Makes pipelined commands keep their order only within a slot, even if cross-group commands are atomic.
@@ -562,10 +538,7 @@ impl Gateway {
             }
             ToGateway::BatchDone(ticket, answers) => {
                 let Self { pubsub, cx, broadcasts, .. } = self;
-                pubsub.complete_request(cx, broadcasts, ticket, Some(&answers));
-            }
-            ToGateway::Refused(ticket) => {
-                self.pubsub.complete_request(&mut self.cx, &mut self.broadcasts, ticket, None);
+                pubsub.complete_request(cx, broadcasts, ticket, &answers);
             }
         }
     }

@@ -66,7 +66,7 @@ impl Gateway {
         let found = if command.is_container() { subcommand_of(command, args) } else { Ok(command) };
         let resolved = found.as_ref().map_or(command, |resolved| *resolved);
         if found.is_ok()
-            && let Err(error) = check_sizes(&self.cx, state, resolved, args)
+            && let Err(error) = check_sizes(&self.cx, resolved, args)
         {
             let status = self.cx.reject(state, command, &error);
             return self.record_executed_command(state, Some(resolved), args, status);

@@ -1,7 +1,6 @@
 //! Parses and executes a connection's commands, until one has to wait for those in flight.
 
 use sunstar_base::ConnectionId;
-use sunstar_base::limits::VALUE_MAX;
 use sunstar_wire::resp::{Limits, ParseStep, ProtocolError, RequestParser};
 
 use super::abandoning::is_keyed_read;
@@ -75,9 +74,8 @@ impl Gateway {
 
     fn size_limits(&self) -> SizeLimits<'_> {
         let parameters = &self.cx.stats.node_parameters;
-        let bulk_len_max = parameters.get_usize(Parameter::ArgumentBytesMax);
         SizeLimits {
-            argument_max: if self.cx.rules.has_long_values() { bulk_len_max } else { VALUE_MAX },
+            argument_max: parameters.get_usize(Parameter::ArgumentBytesMax),
             command_max: parameters.get_usize(Parameter::QueryBufferMax),
             pool: &self.cx.pool,
         }
@@ -169,7 +167,7 @@ impl Gateway {
         let mut parser = std::mem::take(&mut state.input.parser);
         state.replies.is_full = false;
         let map = (!self.cx.is_single_group).then_some(&self.cx.topology.map);
-        state.batch.start_accepting(self.router.pipeline_order_scope(&self.cx, state.mode()), map);
+        state.batch.start_accepting(self.router.orders_pipelines(&self.cx, state.mode()), map);
         self.cx.calls.client.share_stream(true);
         let (is_tight, queued) = (self.cx.pool.is_tight(Part::Short), state.queued_short_bytes());
         self.offer_short_way(state, bytes, is_tight);

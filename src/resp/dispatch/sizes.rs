@@ -6,7 +6,6 @@ use sunstar_base::eviction::maxmemory;
 use sunstar_base::limits::{LONG_KEY_MAX, VALUE_MAX};
 use sunstar_commands::{Command, Flags, Id};
 
-use crate::connection::Connection;
 use crate::context::Context;
 use crate::protocol::{Args, KeyError, ONCE_COMMAND_ARG_INDEX, keys};
 
@@ -17,41 +16,27 @@ const NON_DATA_COMMAND_TOO_LARGE: &str =
     "ERR the arguments are too long for this command: 1 MiB each, and 8 MiB together";
 const SCRIPT_TOO_LARGE: &str = "ERR the script is too long: 1 MiB at most";
 const COMMAND_OVER_MAXMEMORY_ERROR: &str = "OOM command not allowed when used memory > 'maxmemory'. The command alone is larger than that.";
-const EMPTY_KEY_ERROR: &str =
-    "ERR empty keys are not supported before cluster version 4: finish the upgrade of all nodes";
 
 /// Checks a command's key and argument sizes. Its arity must be checked already.
 #[inline]
 pub(super) fn check_sizes(
     cx: &Context,
-    state: &Connection,
     command: &'static Command,
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
-    let needs_check = args.is_long_command() || !cx.rules.has_long_values();
-    if needs_check { check_all_sizes(cx, state, command, args) } else { Ok(()) }
+    if args.is_long_command() { check_all_sizes(cx, command, args) } else { Ok(()) }
 }
 
 #[cold]
 fn check_all_sizes(
     cx: &Context,
-    state: &Connection,
     command: &'static Command,
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
-    // In older cluster versions, allow an empty key name only in scripts and transactions, as earlier releases did:
-    // their tools do not expect one.
-    let takes_empty =
-        cx.rules.has_long_values() || command.runs_script() || state.multi.queued.is_some();
-    let limits_keys = args.is_long_command() && !keys::takes_data_as_keys(command, cx.rules);
-    for key in keys::command_keys(command, args) {
-        match key.len() {
-            0 if !takes_empty => return Err(EMPTY_KEY_ERROR.into()),
-            length if length > LONG_KEY_MAX && limits_keys => {
-                return Err(KeyError::TooLong(length).text());
-            }
-            _ => {}
-        }
+    if !keys::takes_data_as_keys(command)
+        && let Some(key) = keys::command_keys(command, args).find(|it| it.len() > LONG_KEY_MAX)
+    {
+        return Err(KeyError::TooLong(key.len()).text());
     }
     // Reject a command above `maxmemory` here: each group sees only its part, and would evict the whole cache for it.
     let exceeds = |limit| args.encoded_size() as u64 > limit;
@@ -68,7 +53,7 @@ fn check_all_sizes(
             let container = Command::for_client(inner_args.at(0));
             match container.map(|it| it.resolve_subcommand(inner_args.get(1))) {
                 Some(inner) if inner.id != Id::ONCE && inner.arity_ok(inner_args.len()) => {
-                    check_all_sizes(cx, state, inner, inner_args)
+                    check_all_sizes(cx, inner, inner_args)
                 }
                 _ => Ok(()),
             }

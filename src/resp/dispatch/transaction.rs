@@ -14,12 +14,11 @@ use crate::plan::{AccessMode, ExecCallState, ExecProgress};
 use crate::pool::Part;
 use crate::protocol::{
     Args, ErrorClass, Failure, IN_PLACE_PARSER_LIMITS, OOM_ERROR, Verdict, declared_script_keys,
-    keys, needs_version_error,
+    keys,
 };
 use crate::routing::keyspace_call_header;
 
 const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
-const NO_DATABASES: &str = "ERR databases need cluster version 3: finish the upgrade of all nodes";
 const TXN_TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
 const NOT_EXECUTED_ERROR: &str = "ERR not executed: the first command of the transaction says why";
 
@@ -44,17 +43,6 @@ impl Gateway {
         args: Args<'_>,
     ) -> Verdict {
         let (command, mode) = (resolved.container(), state.mode());
-        // The group would fail this command only at `EXEC`, and run the others.
-        let version = if command.runs_script() { Id::CALL_RUN.command() } else { command }.version;
-        if !self.cx.rules.knows_commands_of(version) {
-            return self.cx.reject(state, command, &needs_version_error(args.at(0), version));
-        }
-        if command.id == Id::SELECT
-            && !self.cx.rules.has_databases()
-            && database_of(args.at(1)).is_ok_and(|it| it > 0)
-        {
-            return self.cx.reject(state, command, NO_DATABASES);
-        }
         let (mut writes, mut rest) = (resolved.has(Flags::WRITE), args.skip(1));
         if command.runs_script() {
             let database = state.multi.queued.as_ref().map_or(0, |it| it.database);

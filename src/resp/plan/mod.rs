@@ -23,7 +23,7 @@ mod work;
 
 pub(crate) use access_set::{AccessMode, AccessSet, SlotAccess};
 pub(crate) use planner::{CALL_OVERHEAD_MAX, PlanContext, plan_route};
-pub(crate) use policy::{CrossGroupPolicy, PipelineOrderScope, RoutingPolicy};
+pub(crate) use policy::{CrossGroupPolicy, RoutingPolicy};
 pub(crate) use reply::ExecReply;
 pub(crate) use route::{
     BatchRouting, BlockingWaitLocation, CommitSharing, OneGroupCallKind, Plan,

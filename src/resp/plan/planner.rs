@@ -7,10 +7,8 @@
 //!
 #![doc = include_str!("routes.md")]
 
-use sunstar_base::Rules;
-
 use super::access_set::{AccessMode, SlotAccess};
-use super::policy::{CrossGroupPolicy, PipelineOrderScope, RoutingPolicy};
+use super::policy::{CrossGroupPolicy, RoutingPolicy};
 use super::route::{
     BatchRouting, BlockingWaitLocation, CommitSharing, OneGroupCallKind, Plan,
     ReadConsistencyCheck, Route,
@@ -38,7 +36,6 @@ pub(crate) struct PlanContext<'a> {
     /// The map gives all slots to one group. It may have further, empty groups.
     pub(crate) is_single_group: bool,
     pub(crate) group_outages: &'a Outages,
-    pub(crate) rules: Rules,
     pub(crate) routing_policy: RoutingPolicy,
     pub(crate) listener_mode: RedisMode,
     /// Cluster clients are told that this node is the master of all slots.
@@ -51,8 +48,6 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) has_client_tracking: bool,
     /// The client needs to know which keys its scripts have read, beyond those that they declare.
     pub(crate) tracks_script_reads: bool,
-    /// Whether a group has answered a multi-slot (`ACROSS`) call, which proves that the cluster version supports them.
-    pub(crate) supports_multi_slot: bool,
     /// Whether a cross-group script that has just committed still holds locks on one of the command's slots.
     pub(crate) is_releasing_locks: bool,
 }
@@ -93,11 +88,7 @@ fn plan_one_slot(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
 
 #[inline]
 fn may_join_locked_batch(work: CommandSummary<'_>, at: PlanContext<'_>) -> bool {
-    let needs_order = match at.pipeline_order_scope() {
-        PipelineOrderScope::None => false,
-        PipelineOrderScope::WithinGroup => !at.is_single_group,
-        PipelineOrderScope::WithinSlot => true,
-    };
+    let needs_order = at.keeps_pipeline_order() && !at.is_single_group;
     // A script may use keys that the batch has not locked.
     needs_order && !work.has_any(Traits::DIRECT | Traits::ANY_KEYS) && !at.exceeds_frame(work)
 }
@@ -122,7 +113,7 @@ fn plan_keyspace_read(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     use ReadConsistencyCheck::{KeySetUnchanged, WaitForLocks};
     if work.has_any(Traits::KEYSPACE) && at.allows_cross_group_txns() {
         Plan::exclusive(Route::CheckedMultiGroupRead(KeySetUnchanged), AccessMode::Read)
-    } else if at.pipeline_order_scope() != PipelineOrderScope::None && at.has_many_groups() {
+    } else if at.keeps_pipeline_order() && at.has_many_groups() {
         Plan::new(Route::CheckedMultiGroupRead(WaitForLocks), AccessMode::Read.into())
     } else {
         Plan::new(Route::SplitBySlot, AccessMode::Read.into())
@@ -138,7 +129,7 @@ fn blocking_route(work: CommandSummary<'_>, at: PlanContext<'_>) -> Route {
     } else if !at.listener_mode.proxies() {
         Route::CrossSlot
     } else if !work.has_any(needs_gateway) && at.topology.are_in_one_group(work.slots) {
-        let allows_cross_group_wait = at.allows_cross_group_txns() && at.rules.hands_back_waits();
+        let allows_cross_group_wait = at.allows_cross_group_txns();
         Route::Blocking(BlockingWaitLocation::OneGroup { allows_cross_group_wait })
     } else if at.allows_cross_group_txns() || may_split {
         Route::Blocking(BlockingWaitLocation::Gateway)
@@ -154,13 +145,10 @@ fn plan_atomic(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     if let Some(plan) = plan_shared_commit(work, at, is_local) {
         return plan;
     }
-    let is_chained = is_local
-        && at.pipeline_order_scope() == PipelineOrderScope::WithinGroup
-        && !work.has_any(Traits::TRY);
+    let is_chained = is_local && at.keeps_pipeline_order() && !work.has_any(Traits::TRY);
     let needs_commit = Traits::ANY_KEYS | Traits::DEPENDENT | Traits::KEYSPACE;
     let route = if is_local && !work.has_any(Traits::WOKEN) {
-        let blocks_pipeline = is_chained && at.rules.stops_chains();
-        Route::OneGroup(OneGroupCallKind::Optimistic { blocks_pipeline })
+        Route::OneGroup(OneGroupCallKind::Optimistic { blocks_pipeline: is_chained })
     } else if work.has_any(Traits::READS) && !work.has_any(needs_commit) {
         Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeysUnchanged)
     } else {
@@ -184,16 +172,12 @@ fn plan_atomic(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
 
 /// Whether a single group seems to own all keys that the command or transaction needs.
 fn fits_one_group(work: CommandSummary<'_>, at: PlanContext<'_>) -> bool {
-    if !work.has_any(Traits::KEYSPACE) {
-        // Do not send a script straight to its group while a cross-group commit is still releasing locks. The script
-        // would wait for those locks, and then again for those of the next batch of transactions.
-        return at.is_single_group
-            || at.topology.are_in_one_group(work.slots) && !at.is_releasing_locks;
-    }
-    // In cluster version 4, a possible `FLUSHALL` needs two-phase commit even within one group, because only that
-    // checks whether it is too large to apply (`routing/commit/size_probes.rs`).
-    let is_harmless = work.has_any(Traits::TRANSACTION | Traits::READS) && !at.has_many_groups();
-    at.is_single_group && (is_harmless || at.rules.commits_without_limits())
+    // Do not send a script straight to its group while a cross-group commit is still releasing locks. The script
+    // would wait for those locks, and then again for those of the next batch of transactions.
+    at.is_single_group
+        || !work.has_any(Traits::KEYSPACE)
+            && at.topology.are_in_one_group(work.slots)
+            && !at.is_releasing_locks
 }
 
 /// Plans to run a command in one two-phase commit with the rest of its pipeline; `None` if it is not suited to that.
@@ -210,7 +194,7 @@ fn plan_shared_commit(
     let is_multi_group = matches!(at.batch_routing, IdleAfterMultiGroup | SharedCommit { .. });
     let needs_commit = !is_local || work.has_any(Traits::ANY_KEYS) && is_multi_group;
     let not_delegable = Traits::KEYLESS | Traits::DEPENDENT;
-    let may_delegate = is_local && at.rules.prepares_groups() && !work.has_any(not_delegable);
+    let may_delegate = is_local && !work.has_any(not_delegable);
     let own = if may_delegate { SingleGroupScript } else { WithOwnPipeline };
     let writes = !work.has_any(Traits::READS);
     let commit_sharing = match at.batch_routing {
@@ -223,7 +207,6 @@ fn plan_shared_commit(
         && !at.is_single_group
         && may_share_commit(work, at)
         && !work.has_any(Traits::TRY | Traits::ONCE | Traits::WATCHES | Traits::DIRECT)
-        && (at.rules.has_rehearsals() || !work.has_any(Traits::ANY_KEYS | Traits::DEPENDENT))
         && !work.slots.iter().any(|&slot| at.group_outages.is_slot_down(at.topology, slot));
     may_join.then(|| Plan { commit_sharing, ..Plan::new(Route::Commit, work.access_mode().into()) })
 }
@@ -236,7 +219,7 @@ const fn may_share_commit(work: CommandSummary<'_>, at: PlanContext<'_>) -> bool
         && !at.has_client_tracking
 }
 
-/// Plans a multi-slot command without two-phase commit: for cluster clients, or if policy or version forbids it.
+/// Plans a multi-slot command without two-phase commit: for cluster clients, or if the policy forbids it.
 fn plan_without_2pc(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     let is_strict = at.routing_policy.cross_group == CrossGroupPolicy::Refuse;
     if work.has_any(Traits::KEYSPACE) && !work.has_any(Traits::TRANSACTION) {
@@ -249,7 +232,7 @@ fn plan_without_2pc(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     let (route, takes_rounds) = if !at.listener_mode.proxies() || work.has_any(Traits::ONCE) {
         (Route::CrossSlot, false)
     } else if at.topology.are_in_one_group(work.slots) {
-        let may_fail = at.has_many_groups() || !at.supports_multi_slot;
+        let may_fail = at.has_many_groups();
         let kind = OneGroupCallKind::MultiSlot { may_split: may_split && may_fail };
         (Route::OneGroup(kind), may_fail)
     } else {
@@ -267,10 +250,8 @@ impl PlanContext<'_> {
     }
 
     #[inline]
-    fn pipeline_order_scope(self) -> PipelineOrderScope {
-        let groups = self.topology.map.groups.len();
-        let serves_all_slots = self.listener_mode.proxies() || self.is_master_of_all;
-        self.routing_policy.pipeline_order_scope(serves_all_slots, self.rules, groups)
+    const fn keeps_pipeline_order(self) -> bool {
+        self.routing_policy.orders_pipelines(self.listener_mode.proxies() || self.is_master_of_all)
     }
 
     #[inline]
@@ -287,7 +268,7 @@ impl PlanContext<'_> {
     /// Whether groups report which keys the client's scripts have read. Otherwise the declared keys are assumed to be read.
     #[inline]
     pub(crate) const fn reports_keys_read_by_scripts(self) -> bool {
-        self.tracks_script_reads && self.allows_cross_group_txns() && self.rules.reports_read_keys()
+        self.tracks_script_reads && self.allows_cross_group_txns()
     }
 
     /// Whether a script or `SORT` needs special routing even if its declared keys share a slot: it may use undeclared

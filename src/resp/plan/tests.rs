@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 
 use expect_test::expect_file;
-use sunstar_base::{ClusterId, ClusterVersion, NodeId, Slot};
+use sunstar_base::{ClusterId, NodeId, Slot};
 use sunstar_commands::Command;
 use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_wire::resp::RequestParser;
@@ -48,7 +48,7 @@ const COMMAND_CASES: &[(&str, &str, Traits)] = &[
 
 type ContextCase = (&'static str, u32, fn(&mut PlanContext<'_>));
 
-const PLANNER_SCENARIOS: [ContextCase; 10] = [
+const PLANNER_SCENARIOS: [ContextCase; 9] = [
     ("One group", 1, |_| {}),
     ("Three groups", 3, |_| {}),
     ("… in a scattered pipeline", 3, |at| at.batch_routing = BatchRouting::IdleAfterMultiGroup),
@@ -58,7 +58,6 @@ const PLANNER_SCENARIOS: [ContextCase; 10] = [
     ("… for a caching client", 3, |at| {
         (at.has_client_tracking, at.tracks_script_reads) = (true, true);
     }),
-    ("… at version 4", 3, |at| at.rules = ClusterVersion::FOURTH.rules()),
     ("`split`", 3, |at| at.routing_policy.cross_group = CrossGroupPolicy::SplitBySlot),
     ("`refuse`", 3, |at| at.routing_policy.cross_group = CrossGroupPolicy::Refuse),
     ("Cluster listener", 3, |at| at.listener_mode = RedisMode::Cluster),
@@ -95,16 +94,14 @@ fn an_oversized_command_is_never_batched_with_others() {
     }
 }
 
-/// Only cluster version 4 runs a cross-group script in the slot that decides its commit, since that relies on guessing
-/// the script's keys. Later versions run it at the gateway.
+/// The slot that decides a commit could only guess a script's keys.
 #[test]
 fn only_an_old_cluster_runs_a_script_at_the_home_slot() {
     use sunstar_txn::coordinator::Method;
 
     for form in [Traits::empty(), Traits::TRANSACTION, Traits::ONCE] {
         let script = parse_command_line("EVAL script 2 a b", Traits::ANY_KEYS | form);
-        assert_eq!(script.commit_method(ClusterVersion::NEWEST.rules()), Method::Rehearsed);
-        assert_eq!(script.commit_method(ClusterVersion::FOURTH.rules()), Method::Tried);
+        assert_eq!(script.commit_method(), Method::Rehearsed);
     }
 }
 
@@ -132,7 +129,6 @@ fn plan_in_context((_, groups, change): ContextCase, work: CommandSummary<'_>) -
         topology: &view,
         is_single_group: view.is_single_group(),
         group_outages: &outages,
-        rules: ClusterVersion::NEWEST.rules(),
         routing_policy: RoutingPolicy { cross_group, keeps_pipeline_order: true },
         listener_mode: RedisMode::Plain,
         is_master_of_all: false,
@@ -140,7 +136,6 @@ fn plan_in_context((_, groups, change): ContextCase, work: CommandSummary<'_>) -
         batch_routing: BatchRouting::NothingInFlight,
         has_client_tracking: false,
         tracks_script_reads: false,
-        supports_multi_slot: true,
         is_releasing_locks: false,
     };
     change(&mut at);

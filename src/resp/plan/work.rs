@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
-use sunstar_base::{Rules, Slot, WallTime};
+use sunstar_base::{Slot, WallTime};
 use sunstar_txn::coordinator::Method;
 
 use super::sources::{ScriptSource, ScriptSources};
@@ -67,15 +67,13 @@ impl OwnedCommand {
 
     /// Returns how a cross-group transaction finds out which keys it reads and writes. A blocking command is never run
     /// at the gateway for that, because it may use keys that are reserved for its client.
-    pub(crate) const fn commit_method(&self, rules: Rules) -> Method {
+    pub(crate) const fn commit_method(&self) -> Method {
         if self.has_any_trait(Traits::TRY)
             || !self.has_any_trait(Traits::ANY_KEYS.union(Traits::DEPENDENT))
         {
             Method::Drafted
-        } else if rules.has_rehearsals() {
-            Method::Rehearsed
         } else {
-            Method::Tried
+            Method::Rehearsed
         }
     }
 

@@ -37,8 +37,6 @@ pub(crate) enum Failure {
     Unknown(UnknownOutcome),
     /// The group lacks one of the call's slots, and has run nothing.
     SlotInOtherGroup,
-    /// The group is of a cluster version that does not know the call. Holds the group's reply.
-    VersionTooOld(String),
     /// A regular Redis error reply, which is passed to the client unchanged.
     Redis(ErrorClass, String),
 }
@@ -64,13 +62,6 @@ pub(crate) enum Refusal {
     /// The step was only a timer, and sent no call.
     TimerOnly,
     NoScript,
-    /// The cluster version has no registry of scripts.
-    NoScriptRegistry,
-    /// A group's cluster version is too old for cross-group transactions. The node soon learns that version, and then
-    /// splits a retried command by slot.
-    NoTxnSupport,
-    /// The writes are so large that a group of cluster version 4 would commit them but not apply them.
-    TooLargeToCommit,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,8 +85,6 @@ pub(crate) enum PartialExecution {
 pub(crate) enum ErrorClass {
     /// The reply begins with `ERR`: sending the command again does not help.
     NonRetryableErr,
-    /// The group could not parse the request, as when a group at cluster version 4 gets a newer kind of commit request.
-    Malformed,
     /// The reply begins with `TRYAGAIN` or `CLUSTERDOWN`: nothing has run, because a group or a key is unavailable for now.
     Outage,
     Uncertain,
@@ -108,9 +97,7 @@ impl Failure {
     pub(crate) fn from_error(text: String) -> Self {
         let code = match (Signal::read(text.as_bytes()), text.split(' ').next()) {
             (Some(Signal::SlotElsewhere { .. }), _) => return Self::SlotInOtherGroup,
-            (Some(Signal::UnknownCommand { .. }), _) => return Self::VersionTooOld(text),
             (Some(Signal::WrongType), _) => ErrorClass::WrongType,
-            (Some(Signal::MalformedCall), _) => ErrorClass::Malformed,
             (_, Some("ERR")) => ErrorClass::NonRetryableErr,
             (_, Some("TRYAGAIN" | "CLUSTERDOWN")) => ErrorClass::Outage,
             (_, Some("UNCERTAIN")) => ErrorClass::Uncertain,
@@ -133,11 +120,9 @@ impl Failure {
             Self::Rejected(it) if it.is_outage() || matches!(it, Rejection::Closed) => {
                 ErrorClass::Outage
             }
-            Self::Rejected(_)
-            | Self::VersionTooOld(_)
-            | Self::Refused(
-                Refusal::TooManyTxnRetries | Refusal::NoScriptRegistry | Refusal::TooLargeToCommit,
-            ) => ErrorClass::NonRetryableErr,
+            Self::Rejected(_) | Self::Refused(Refusal::TooManyTxnRetries) => {
+                ErrorClass::NonRetryableErr
+            }
             Self::SlotInOtherGroup | Self::Refused(_) => ErrorClass::Outage,
         }
     }
@@ -145,11 +130,6 @@ impl Failure {
     /// Whether nothing has run because a group or a key is unavailable for now.
     pub(crate) const fn is_outage(&self) -> bool {
         matches!(self.error_class(), ErrorClass::Outage)
-    }
-
-    /// Whether the group rejected the command as unknown.
-    pub(crate) const fn is_unknown_call(&self) -> bool {
-        matches!(self, Self::VersionTooOld(_) | Self::Rejected(Rejection::UnknownCommand))
     }
 }
 
@@ -186,7 +166,7 @@ impl Display for Failure {
             Self::Rejected(rejection) => write_rejection(*rejection, f),
             Self::Refused(refusal) => f.write_str(refusal.text()),
             Self::SlotInOtherGroup => f.write_str(SLOT_ELSEWHERE),
-            Self::VersionTooOld(text) | Self::Redis(_, text) => f.write_str(text),
+            Self::Redis(_, text) => f.write_str(text),
             Self::Unknown(UnknownOutcome::Unanswered) => f.write_str("UNCERTAIN outcome unknown"),
             Self::Unknown(UnknownOutcome::UnreadableReply) => f.write_str(
                 "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version",
@@ -244,17 +224,6 @@ impl Refusal {
             }
             Self::BatchFailed | Self::NoRoom | Self::TimerOnly => "TRYAGAIN nothing was executed",
             Self::NoScript => "NOSCRIPT No matching script. Please use EVAL.",
-            Self::NoScriptRegistry => {
-                "ERR scripts need cluster version 3: finish the upgrade of all nodes"
-            }
-            Self::NoTxnSupport => {
-                "TRYAGAIN atomic work across groups needs cluster version 4, which a group lacks. Nothing was executed"
-            }
-            Self::TooLargeToCommit => {
-                "ERR before cluster version 5, a transaction or script on the whole keyspace cannot flush over 400000 keys \
-                 of a group, or move, trim or combine over 500000 elements or 128 MiB: send that command by itself, or \
-                 finish the upgrade of all nodes. Nothing was executed"
-            }
         }
     }
 }
@@ -275,8 +244,8 @@ mod tests {
             .chain([WrongType, Denied, UnknownCommand, Malformed, Closed]);
         let refusals = [OverMemoryBudget, LaterCommandsAlreadyStarted, QueueTimeout, LockTimeout]
             .into_iter()
-            .chain([TooManyTxnRetries, BatchFailed, TimerOnly, NoScript, NoScriptRegistry])
-            .chain([NoRoom, NoTxnSupport, TooLargeToCommit, LongReplyLost]);
+            .chain([TooManyTxnRetries, BatchFailed, TimerOnly, NoScript])
+            .chain([NoRoom, LongReplyLost]);
         let partial =
             Failure::partly_executed(PartialExecution::SomeKeys, Failure::Rejected(TimedOut));
         let others = [UNANSWERED_WRITE_FAILURE, BAD_REPLY, partial, Failure::SlotInOtherGroup];

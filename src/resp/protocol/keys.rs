@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::Slot;
 use sunstar_base::limits::LONG_KEY_MAX;
-use sunstar_base::{Rules, Slot};
 use sunstar_commands::Command;
 
 use super::args::Args;
@@ -75,11 +75,10 @@ pub(crate) fn first_key_and_slot<'a>(
 /// If a key is too long.
 pub(crate) fn list_slots<'a>(
     command: &Command,
-    rules: Rules,
     keys: impl Iterator<Item = &'a [u8]>,
     slots: &mut Vec<Slot>,
 ) -> Result<(), KeyError> {
-    let takes_data = takes_data_as_keys(command, rules);
+    let takes_data = takes_data_as_keys(command);
     for key in keys {
         slots.push(if takes_data { Slot::of_key(key) } else { checked_slot(key)? });
     }
@@ -87,8 +86,8 @@ pub(crate) fn list_slots<'a>(
 }
 
 /// Whether the command's keys may have any length, because it is a script, which need not use them as keys.
-pub(crate) const fn takes_data_as_keys(command: &Command, rules: Rules) -> bool {
-    command.runs_script() && rules.takes_long_script_keys()
+pub(crate) const fn takes_data_as_keys(command: &Command) -> bool {
+    command.runs_script()
 }
 
 #[inline]

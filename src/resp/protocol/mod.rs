@@ -24,6 +24,6 @@ pub(crate) use failure::{
 };
 pub(crate) use fields::{WriteFields, encode_request};
 pub(crate) use keys::{CROSS_SLOT, KeyError, declared_script_keys};
-pub(crate) use replies::{needs_version_error, split_exec_reply, write_encoded, write_failure};
+pub(crate) use replies::{split_exec_reply, write_encoded, write_failure};
 pub(crate) use rope::{Rope, SharedBytes};
 pub(crate) use run_status::{EarlyExit, Handled, Verdict};

@@ -1,8 +1,5 @@
 //! Converts a group's reply into what a client is sent.
 
-use sunstar_base::ClusterVersion;
-use sunstar_base::signal::Signal;
-use sunstar_commands::Command;
 use sunstar_wire::resp::{Writer, elements_of};
 
 use super::failure::{BAD_REPLY, Failure};
@@ -16,11 +13,7 @@ pub(crate) fn split_exec_reply(reply: &SharedBytes) -> Option<Vec<Rope>> {
 /// Writes the reply to a call in the connection's protocol.
 #[inline]
 pub(crate) fn write_encoded(reply: &[u8], writer: &mut Writer<'_>) {
-    if reply.starts_with(b"-")
-        && let Some(error) = upgrade_pending_error(reply)
-    {
-        writer.error(&error);
-    } else if writer.resp3(reply).is_err() {
+    if writer.resp3(reply).is_err() {
         write_failure(&BAD_REPLY, writer);
     }
 }
@@ -28,25 +21,4 @@ pub(crate) fn write_encoded(reply: &[u8], writer: &mut Writer<'_>) {
 #[cold]
 pub(crate) fn write_failure(failure: &Failure, writer: &mut Writer<'_>) {
     writer.error(&failure.to_string());
-}
-
-/// Adds "finish the upgrade" to an unknown-command error if the command needs a newer cluster version. The gateway does
-/// this, because during an upgrade every replica must reply exactly as the older nodes do.
-#[cold]
-fn upgrade_pending_error(reply: &[u8]) -> Option<String> {
-    let Signal::UnknownCommand { name } = Signal::in_reply(reply)? else { return None };
-    // For commands of cluster version 3 or older, keep the error text of earlier releases.
-    let version = Command::by_call_name(name)?.version;
-    if ClusterVersion::THIRD.rules().knows_commands_of(version) {
-        return None;
-    }
-    Some(needs_version_error(name, version))
-}
-
-/// The error for the command `name`, which the cluster lacks until it has `version`.
-pub(crate) fn needs_version_error(name: &[u8], version: ClusterVersion) -> String {
-    format!(
-        "ERR unknown command '{}': it needs cluster version {version}: finish the upgrade of all nodes",
-        name.escape_ascii()
-    )
 }

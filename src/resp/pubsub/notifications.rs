@@ -1,12 +1,9 @@
 //! The setting `notify-keyspace-events`, which holds for the whole cluster.
 
 use sunstar_base::Slot;
-use sunstar_wire::pubsub::{KeyspaceEventsConfig, Request};
+use sunstar_wire::pubsub::KeyspaceEventsConfig;
 
-use super::state::PubSub;
-use crate::context::Context;
 use crate::node::TopologyView;
-use crate::node_wide::Broadcasts;
 
 /// The classes of keyspace events that the letter `A` stands for.
 const ALL_EVENTS: &str = "g$lshzxetd";
@@ -46,20 +43,4 @@ pub(super) fn is_other_node_event(view: &TopologyView, channel: &[u8], message: 
         channel.starts_with(b"__keyevent@").then_some(message)
     };
     key.is_some_and(|key| view.master_of(view.group_of(Slot::of_key(key))) != Some(view.node))
-}
-
-impl PubSub {
-    /// Sends a new `notify-keyspace-events` value to all nodes, and delays the reply to `CONFIG SET` until that is
-    /// done. Used only before cluster version 5.
-    pub(crate) fn broadcast_events_config(
-        &mut self,
-        cx: &mut Context,
-        broadcasts: &mut Broadcasts,
-        classes: u128,
-    ) {
-        let set_at = cx.wall_time().0.max(self.keyspace_events_config.set_at.saturating_add(1));
-        let to_all_nodes = cx.listeners.has_plain_listener();
-        let request = Request::Configure(KeyspaceEventsConfig { set_at, classes, to_all_nodes });
-        self.query_cluster_before_cores(cx, broadcasts, request.into());
-    }
 }

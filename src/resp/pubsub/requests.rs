@@ -16,11 +16,6 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 
 /// The approximate memory overhead of each submitted command, in bytes.
 const COMMAND_OVERHEAD: usize = 512;
-
-const VERSION_TOO_OLD: &str =
-    "ERR Pub/Sub needs cluster version 3: finish the upgrade of all nodes";
-const LONG_MESSAGE_UNSUPPORTED: &str =
-    "ERR a message above 1 MiB needs cluster version 4: finish the upgrade of all nodes";
 const CHANNEL_NAMES_TOO_LONG_ERROR: &str =
     "ERR the names of the channels exceed 6 MiB: use shorter or fewer";
 
@@ -137,7 +132,7 @@ impl PubSub {
         cx: &mut Context,
         broadcasts: &mut Broadcasts,
         ticket: u64,
-        answers: Option<&[PubSubReply]>,
+        answers: &[PubSubReply],
     ) {
         let (waiter, size) =
             self.in_flight_broker_requests.remove(&ticket).expect("an outcome comes once");
@@ -148,21 +143,15 @@ impl PubSub {
         self.in_flight_bytes[usize::from(is_long)] -= size;
         match waiter {
             ResponseWaiter::ClientCommand(awaited, format) => {
-                cx.complete_deferred(&awaited, |_, writer| match answers {
-                    Some(answers) => format.write(answers, writer),
-                    None if matches!(format, ReplyFormat::LongMessageReceiverCount) => {
-                        writer.error(LONG_MESSAGE_UNSUPPORTED);
-                    }
-                    None => writer.error(VERSION_TOO_OLD),
-                });
+                cx.complete_deferred(&awaited, |_, writer| format.write(answers, writer));
             }
             ResponseWaiter::Broadcast(mut broadcast) => {
-                broadcast.merged = answers.and_then(<[PubSubReply]>::first).cloned();
+                broadcast.merged = answers.first().cloned();
                 broadcasts.unsent.push_back(*broadcast);
             }
             ResponseWaiter::RerunCommand(DeferredReply { connection, reply_position, .. }) => {
                 let Some(state) = cx.connections.get_mut(connection) else { return };
-                let answer = answers.and_then(<[PubSubReply]>::first).cloned().unwrap_or_default();
+                let answer = answers.first().cloned().unwrap_or_default();
                 state.prefetched_data.get_or_insert_default().pubsub_query_response = Some(answer);
                 state.complete(reply_position, true, |_| {});
                 cx.resume_connection(connection);

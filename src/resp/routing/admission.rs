@@ -68,7 +68,6 @@ impl Router {
             topology: &cx.topology,
             is_single_group: cx.is_single_group,
             group_outages: &cx.group_outages,
-            rules: cx.rules,
             routing_policy: self.policy,
             listener_mode: state.mode(),
             is_master_of_all: cx.listing.is_master_of_all,
@@ -76,7 +75,6 @@ impl Router {
             batch_routing: state.batch.routing(),
             has_client_tracking: state.tracking.is_some(),
             tracks_script_reads: state.tracking.as_ref().is_some_and(|it| it.tracks_all_reads()),
-            supports_multi_slot: self.txn_context.supports_multi_slot.get(),
             is_releasing_locks: false,
         }
     }
@@ -139,7 +137,7 @@ impl Router {
             }
             Route::OneGroup(OneGroupCallKind::MultiSlot { .. }) | Route::SplitBySlot => {
                 let mut steps = cx.new_steps(state.mode(), 0);
-                let job = MultiSlotJob::begin(shared.clone(), plan, shape, work, &mut steps);
+                let job = MultiSlotJob::begin(plan, shape, work, &mut steps);
                 self.begin_job(cx, state, command, plan.effective_access(), job, steps.requests)
             }
             Route::OneGroup(OneGroupCallKind::Optimistic { .. })

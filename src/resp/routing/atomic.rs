@@ -90,11 +90,6 @@ impl AtomicCommandJob {
         }
     }
 
-    /// Whether the command was refused for its size, and `finish` has not yet turned that into the reply.
-    pub(super) const fn is_too_large_to_commit(&self) -> bool {
-        matches!(self.outcome, Some(Err(Failure::Refused(Refusal::TooLargeToCommit))))
-    }
-
     /// Returns the request prefix that asks which keys scripts have read, if `CLIENT TRACKING` needs that.
     fn track_reads_prefix(&self) -> Vec<u8> {
         call_of(self.plan.reports_keys_read_by_scripts.then_some(TRACK_READS_PREFIX))
@@ -131,8 +126,7 @@ impl AtomicCommandJob {
         let (encoded_txn, work) =
             (self.command.encode_after_prefix(self.track_reads_prefix()), &mut self.command);
         let is_delegated = sharing == CommitSharing::SingleGroupScript;
-        let commit_method =
-            if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
+        let commit_method = if is_delegated { Method::Delegated } else { work.commit_method() };
         let home_slot = work.home_slot;
         if sharing != CommitSharing::Never {
             let merge = CommitBatchingInfo {
@@ -175,8 +169,6 @@ impl AtomicCommandJob {
             }
             Ok((_, Some(Answer::Foreign))) => self.was_misrouted = steps.has_next_command_started,
             Ok(_) => return Some(Err(BAD_REPLY)),
-            // The group is not upgraded yet and rejects this request type. Use two-phase commit, which awaits the upgrade.
-            Err(failure) if failure.is_unknown_call() => {}
             Err(_) => return Some(outcome),
         }
         // Retrying as a two-phase commit must not let later pipelined commands overtake this one. A read is safe: if it

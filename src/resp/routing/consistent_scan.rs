@@ -24,7 +24,7 @@ use super::read_ahead::{ReadAheadWindow, SlotRangeReadAhead};
 use super::state::MultiStepJob;
 use crate::connection::{Connection, ReplyShape};
 use crate::plan::{ExecReply, OwnedCommand, Plan, StepId, Steps};
-use crate::protocol::{BAD_REPLY, CallResult, Failure, StepResult};
+use crate::protocol::{BAD_REPLY, CallResult, StepResult};
 
 /// The largest scan reply, in bytes, to retry atomically. A retry passes through the logs and blocks all clients.
 const ATOMIC_RETRY_BYTES_MAX: usize = 16 << 20;
@@ -33,11 +33,11 @@ const ATOMIC_RETRY_BYTES_MAX: usize = 16 << 20;
 pub(super) struct ConsistentScan<J> {
     txn_context: Rc<TxnContext>,
     scan: LockAwareScan<J>,
-    /// The plan for retrying the scan as a transaction; `None` once that has begun, or if a group's version is too old.
+    /// The plan for retrying the scan as a transaction; `None` once that has begun.
     txn_fallback_plan: Option<(Plan, OwnedCommand)>,
     phase: ScanPhase,
     /// The sum of the slots' version stamps before the scan. If it is unchanged afterwards, no key was added or removed.
-    slot_version_sum: Option<u64>,
+    slot_version_sum: u64,
     reply_bytes: usize,
 }
 
@@ -69,13 +69,12 @@ impl<J: MultiStepJob> ConsistentScan<J> {
             ScanPhase::VersionsBeforeScan(SlotVersionSum::start_reading_versions(steps))
         };
         let txn_fallback_plan = Some(repeat);
-        Self { txn_context, scan, txn_fallback_plan, phase, slot_version_sum: None, reply_bytes: 0 }
+        Self { txn_context, scan, txn_fallback_plan, phase, slot_version_sum: 0, reply_bytes: 0 }
     }
 
     /// Continues after all slots' versions are read, which happens before and after the scan to detect changes during
     /// it. `sum` is as in [`SlotVersionSum`].
-    fn on_versions_read(&mut self, sum: Option<u64>, steps: &mut Steps<'_>) {
-        self.txn_fallback_plan.take_if(|_| sum.is_none());
+    fn on_versions_read(&mut self, sum: u64, steps: &mut Steps<'_>) {
         let has_changed = sum != self.slot_version_sum;
         if matches!(self.phase, ScanPhase::VersionsBeforeScan(_)) {
             (self.slot_version_sum, self.phase) = (sum, ScanPhase::Scanning);
@@ -153,14 +152,14 @@ const fn is_phase_done(steps: &Steps<'_>) -> bool {
     steps.in_flight_count == 0 && steps.requests.is_empty()
 }
 
-/// A checksum of the set of keys, summed over all slots; `None` if a group's cluster version has no transactions.
+/// A checksum of the set of keys, summed over all slots.
 #[derive(Debug)]
-struct SlotVersionSum(Option<u64>);
+struct SlotVersionSum(u64);
 
 impl SlotVersionSum {
     fn start_reading_versions(steps: &mut Steps<'_>) -> SlotRangeReadAhead<Self> {
         request_slot_versions(Slot::default(), steps);
-        let mut stamps = SlotRangeReadAhead::new(Self(Some(0)), ReadAheadWindow::AllSlotRanges);
+        let mut stamps = SlotRangeReadAhead::new(Self(0), ReadAheadWindow::AllSlotRanges);
         stamps.read_ahead(steps);
         stamps
     }
@@ -168,12 +167,8 @@ impl SlotVersionSum {
 
 impl MultiStepJob for SlotVersionSum {
     fn take(&mut self, _: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
-        if outcome.as_ref().is_err_and(Failure::is_unknown_call) {
-            self.0 = None;
-            return Ok(());
-        }
         let (stamp, next) = decode_version_and_next_slot(&outcome?).ok_or(BAD_REPLY)?;
-        self.0 = self.0.map(|sum| sum.wrapping_add(stamp));
+        self.0 = self.0.wrapping_add(stamp);
         if let Some(next) = next {
             request_slot_versions(next, steps);
         }

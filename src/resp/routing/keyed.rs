@@ -51,7 +51,7 @@ impl Router {
         };
         let (mut size, mut is_untouched) = (args.encoded_size(), false);
         if called.is_read() {
-            is_untouched = state.client_modes.no_touch && cx.rules.has_untouched_reads();
+            is_untouched = state.client_modes.no_touch;
             size += usize::from(is_untouched) * NO_TOUCH_PREFIX_BYTES;
             traits |= Traits::DIRECT.only_if(is_untouched)
                 | Traits::UNLOGGED.only_if(is_untouched || !may_read_via_log(cx, state, args));

@@ -3,11 +3,9 @@
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_commands::{Flags, Id};
+use sunstar_commands::Id;
 
-use super::atomic::AtomicCommandJob;
 use super::consistent_scan::ConsistentScan;
-use super::legacy_flush::LegacyFlush;
 use super::lock_aware_scan::LockAwareScan;
 use super::state::{MultiStepJob, Router};
 use crate::connection::{Connection, ReplyShape};
@@ -60,14 +58,6 @@ impl Router {
                 let validated =
                     ConsistentScan::begin(shared, scan, repeat, is_one_step, &mut steps);
                 self.begin_job(cx, state, command, access, validated, steps.requests)
-            }
-            _ if command.has(Flags::PER_KEY) && !cx.rules.commits_without_limits() => {
-                let mut later = cx.new_steps(state.mode(), database);
-                start(&mut later);
-                let atomic =
-                    AtomicCommandJob::begin(shared, plan, ReplyShape::Raw, work, &mut steps);
-                let flush = LegacyFlush::new(atomic, job, later.requests);
-                self.begin_job(cx, state, command, access, flush, steps.requests)
             }
             _ => self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work),
         }

@@ -11,7 +11,7 @@ use sunstar_txn::{Answer, Step as Kind};
 use super::state::MultiStepJob;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, StepId, Steps};
-use crate::protocol::{CallResult, Failure, Rope, StepResult};
+use crate::protocol::{CallResult, Rope, StepResult};
 
 /// Wraps a keyspace scan, so that each of its reads waits for the key locks of earlier pipelines.
 #[derive(Debug)]
@@ -55,12 +55,8 @@ impl<J: MultiStepJob> MultiStepJob for LockAwareScan<J> {
             && let Some(call) = self.in_flight.get(&step)
         {
             steps.queue_call(step, wrap_to_wait_for_locks(call, nonces), true);
-        } else if let Some(call) = self.in_flight.remove(&step)
-            && outcome.as_ref().is_err_and(Failure::is_unknown_call)
-        {
-            // The group's version is too old to know pipeline locks, so resend the request without waiting for them.
-            steps.queue_call(step, call, true);
         } else {
+            self.in_flight.remove(&step);
             self.job.take(step, outcome, steps)?;
             self.make_requests_wait_for_locks(steps);
         }

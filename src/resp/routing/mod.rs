@@ -9,8 +9,6 @@
 //! | commit | `commit/`, begun by `atomic` and `batch_commit`; `resolver` finishes abandoned ones |
 //! | split | `multi_slot` |
 //! | wait | `waiting/` at the gateway; `crate::blocking` in one group |
-//!
-//! `legacy_flush` and `commit/size_probes` serve only clusters of version 4.
 
 mod admission;
 mod atomic;
@@ -19,7 +17,6 @@ mod commit;
 mod consistent_scan;
 mod keyed;
 mod keyspace;
-mod legacy_flush;
 mod local_scripts;
 mod lock_aware_scan;
 mod locked;

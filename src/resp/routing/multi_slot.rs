@@ -1,8 +1,5 @@
 //! Runs a multi-slot command without two-phase commit: as one request to a single group, or as one per slot.
 
-use std::rc::Rc;
-
-use super::commit::TxnContext;
 use super::state::MultiStepJob;
 use crate::connection::{Connection, ReplyShape};
 use crate::plan::{
@@ -12,7 +9,6 @@ use crate::protocol::{CROSS_SLOT, CallResult, ErrorClass, Failure, Rope, StepRes
 
 #[derive(Debug)]
 pub(super) struct MultiSlotJob {
-    txn_context: Rc<TxnContext>,
     /// The command or transaction, kept to be split by slot if sending it whole to one group fails.
     fallback_command: Option<OwnedCommand>,
     /// Whether the per-slot requests may be sent a few at a time. Safe only if no later command can overtake them.
@@ -25,14 +21,12 @@ pub(super) struct MultiSlotJob {
 
 impl MultiSlotJob {
     pub(super) fn begin(
-        txn_context: Rc<TxnContext>,
         plan: Plan,
         reply_shape: ReplyShape,
         work: OwnedCommand,
         steps: &mut Steps<'_>,
     ) -> Self {
         let mut job = Self {
-            txn_context,
             fallback_command: None,
             may_throttle_slot_requests: plan.is_exclusive,
             reply_shape,
@@ -72,11 +66,8 @@ impl MultiStepJob for MultiSlotJob {
             }
             return Ok(());
         }
-        self.txn_context.supports_multi_slot.update(|it| it || outcome.is_ok());
         match (self.fallback_command.take(), outcome) {
-            (Some(work), Err(it)) if it == Failure::SlotInOtherGroup || it.is_unknown_call() => {
-                self.split_by_slot(&work, steps);
-            }
+            (Some(work), Err(Failure::SlotInOtherGroup)) => self.split_by_slot(&work, steps),
             (_, outcome) => self.outcome = Some(outcome),
         }
         Ok(())

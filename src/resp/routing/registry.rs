@@ -8,7 +8,7 @@ use super::state::{MultiStepJob, Router};
 use crate::connection::{Connection, ReplyShape};
 use crate::context::Context;
 use crate::plan::{AccessMode, ExecReply, StepId, Steps};
-use crate::protocol::{CallResult, EarlyExit, Failure, Refusal, StepResult, Verdict};
+use crate::protocol::{CallResult, EarlyExit, StepResult, Verdict};
 
 pub(crate) const REGISTRY_READ_COMMAND: &[u8] = b"REGISTRY_RO";
 pub(crate) const REGISTRY_WRITE_COMMAND: &[u8] = b"REGISTRY";
@@ -67,9 +67,7 @@ impl Router {
 
 impl MultiStepJob for ScriptRegistryRequest {
     fn take(&mut self, _: StepId, outcome: CallResult, _: &mut Steps<'_>) -> StepResult {
-        let is_too_old = outcome.as_ref().is_err_and(Failure::is_unknown_call);
-        self.outcome =
-            Some(if is_too_old { Err(Refusal::NoScriptRegistry.into()) } else { outcome });
+        self.outcome = Some(outcome);
         Ok(())
     }
 

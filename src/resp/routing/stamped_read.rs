@@ -134,11 +134,7 @@ impl VersionCheckedRead {
     /// Records one slot's response. Returns its values in the first round; the second round only rechecks key versions.
     fn record_outcome(&mut self, slot: Slot, outcome: CallResult) -> Option<SharedBytes> {
         self.in_flight_bytes -= self.reads_and_versions[&slot].0.len();
-        let fail = |error: Failure| {
-            self.slot_has_moved |= error.is_unknown_call();
-            self.error = self.error.take().or(Some(error).filter(|it| !it.is_unknown_call()));
-        };
-        let bytes = outcome.map_err(fail).ok()?;
+        let bytes = outcome.map_err(|error| _ = self.error.get_or_insert(error)).ok()?;
         let (_, known) = self.reads_and_versions.get_mut(&slot).expect("it was sent");
         match Answer::read(&bytes) {
             Some(Answer::Stamped(stamp, mut rest)) if self.is_second_round => {

@@ -13,9 +13,7 @@ use super::locked::PipelineSequencer;
 use crate::connection::{Connection, Pending, PopReply};
 use crate::context::Context;
 use crate::node::RedisMode;
-use crate::plan::{
-    CrossGroupPolicy, ExecReply, PipelineOrderScope, RoutingPolicy, StepId, StepRequest, Steps,
-};
+use crate::plan::{CrossGroupPolicy, ExecReply, RoutingPolicy, StepId, StepRequest, Steps};
 use crate::pool::{MemoryCharge, Part};
 use crate::protocol::{CallResult, Failure, StepResult};
 
@@ -90,11 +88,10 @@ impl Router {
         }
     }
 
-    /// Returns the scope (slot or group) in which pipelined commands stay in order without locks, for clients in `mode`.
+    /// Whether the pipelines of clients in `mode` keep their order between slots.
     #[inline]
-    pub(crate) fn pipeline_order_scope(&self, cx: &Context, mode: RedisMode) -> PipelineOrderScope {
-        let serves_all_slots = mode.proxies() || cx.listing.is_master_of_all;
-        self.policy.pipeline_order_scope(serves_all_slots, cx.rules, cx.topology.map.groups.len())
+    pub(crate) const fn orders_pipelines(&self, cx: &Context, mode: RedisMode) -> bool {
+        self.policy.orders_pipelines(mode.proxies() || cx.listing.is_master_of_all)
     }
 }
 

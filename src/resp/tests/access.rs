@@ -66,7 +66,7 @@ fn all_but_four_commands_need_a_login_and_permission() {
 fn a_script_may_use_every_key_if_its_user_may_read_and_write_them_all() {
     let (mut env, _, user) = harness_with_user("+@all %R~* %W~*");
     let state = env.gateway.cx.connections.get(user).unwrap();
-    let grants = Grants::read(env.gateway.acl.script_permissions_for(state), Rules::NEWEST);
+    let grants = Grants::read(env.gateway.acl.script_permissions_for(state), Rules::NEWEST.into());
     assert_eq!(grants.check(b"incr", &[Need::Key(b"k", KeyAccess::ALL)]), Ok(()));
 }
 

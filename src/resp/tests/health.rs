@@ -1,6 +1,6 @@
 //! Tests of health checks, and of how a partitioned node disconnects its clients.
 
-use sunstar_base::{ClusterVersion, Freshness, UserTable};
+use sunstar_base::{Freshness, Rules, UserTable};
 
 use super::*;
 use crate::LoadingProgress;
@@ -92,14 +92,14 @@ fn a_node_that_reaches_a_majority_but_no_leader_sends_its_clients_away() {
 fn commands_wait_for_the_version_of_a_new_cluster_or_are_refused_whole() {
     const STARTING: &str = "-LOADING the cluster is starting: try again later\r\n";
     let (mut env, early) = Harness::with_client();
-    env.gateway.follow_cluster_version(ClusterVersion::FIRST, Some(ClusterVersion::NEWEST));
+    env.gateway.set_rules(None);
     let replies = env.send(early, "MULTI\r\nINCR k\r\nRPUSH {k}l 1\r\nEXEC\r\nPING\r\n");
     assert_eq!(replies, format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n{STARTING}{STARTING}"));
     let late = env.connect(2);
     env.gateway.on_input(late, b"INCR k\r\n", env.now);
     env.pass_millis(1_000);
     assert_eq!(env.take_replies(late), "");
-    env.gateway.follow_cluster_version(ClusterVersion::NEWEST, None);
+    env.gateway.set_rules(Some(Rules::NEWEST));
     assert_eq!(env.send(late, ""), ":1\r\n");
 }
 

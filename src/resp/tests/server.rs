@@ -1,6 +1,6 @@
 //! Tests of the server commands, such as `CONFIG`, `INFO` and `COMMAND`.
 
-use sunstar_base::{ClusterVersion, Micros};
+use sunstar_base::Micros;
 use sunstar_commands::Command;
 use tracing::level_filters::LevelFilter;
 
@@ -29,19 +29,6 @@ fn min_replicas_to_write_is_limited_to_the_quorum() {
     std::rc::Rc::make_mut(&mut view.map).groups[1].members.truncate(1);
     env.gateway.update_topology(view);
     env.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 0");
-}
-
-#[test]
-fn settings_that_older_nodes_ignore_need_the_upgrade() {
-    let (mut env, client) = Harness::with_client();
-    env.gateway.set_cluster_version(ClusterVersion::FIFTH);
-    let commands = "CONFIG SET min-replicas-to-write 0 acl-pubsub-default resetchannels";
-    env.check(client, commands, "+OK");
-    for setting in ["min-replicas-to-write 1", "acl-pubsub-default allchannels"] {
-        let reply = env.send(client, &format!("CONFIG SET {setting}\r\n"));
-        assert!(reply.contains("needs cluster version 6"), "{reply}");
-    }
-    assert!(env.gateway.cx.cluster_settings.is_empty());
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! Tests of long commands and replies: size limits, the pool's long part, and the bytes copied per event-loop turn.
 
-use sunstar_base::ClusterVersion;
-
 use super::*;
 use crate::protocol::OOM_ERROR;
 
@@ -118,14 +116,6 @@ fn size_settings_have_the_ranges_and_errors_of_redis() {
     {
         env.check_contains(client, &format!("CONFIG SET proto-max-bulk-len {value}\r\n"), words);
     }
-}
-
-#[test]
-fn before_the_upgrade_the_earlier_limits_hold() {
-    let (mut env, client) = Harness::with_client();
-    env.gateway.set_cluster_version(ClusterVersion::THIRD);
-    assert_eq!(env.send(client, &encode(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
-    env.assert_reply_prefix(client, "SET '' v\r\n", "-ERR empty keys are not supported before");
 }
 
 #[test]

@@ -46,8 +46,7 @@ impl MemorySettings {
         stored.iter().flatten().for_each(|(name, value)| current_settings.set(name, value));
         let mut settings_after_restore = current_settings.clone();
         let from_backup = metadata.and_then(|it| it.settings.as_ref());
-        let from_backup =
-            from_backup.filter(|_| stored.is_some() && !matches.get_flag("keys-only"));
+        let from_backup = from_backup.filter(|_| !matches.get_flag("keys-only"));
         for (name, value) in from_backup.into_iter().flatten() {
             if matches.get_flag("replace-users") || current_settings.get(name).is_none() {
                 settings_after_restore.set(name, value);

@@ -7,7 +7,7 @@
 use sunstar_backup::{Load, RestorePoint, loads_of};
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::{Command, LogPosition, Machine, Operation, SlotContent, StreamingSlotExport};
+use sunstar_kv::{Command, LogPosition, Machine, Operation, StreamingSlotExport};
 
 use super::passes::KeyTotals;
 use super::reading::VerifiedBackup;
@@ -40,13 +40,12 @@ pub(super) struct CheckedSlot {
 pub(super) fn check_slots(
     backup: &mut VerifiedBackup,
     slots: &SlotSet,
-    version: ClusterVersion,
     now: WallTime,
     id: Option<&str>,
 ) -> Result<(Vec<CheckedSlot>, KeyTotals), Failure> {
     let point = &backup.restore_point.clone();
     backup.map_slots("checking", || {
-        let mut dry_run = DryRun::new(version, now);
+        let mut dry_run = DryRun::new(now);
         move |content: &StreamingSlotExport<'_>| {
             if !slots.contains(content.slot()) {
                 return Ok(CheckedSlot::default());
@@ -57,8 +56,15 @@ pub(super) fn check_slots(
 }
 
 impl DryRun {
-    fn new(version: ClusterVersion, now: WallTime) -> Self {
-        Self { state_machine: Machine::with_version(version, GroupId(1), &SlotSet::full()), now }
+    fn new(now: WallTime) -> Self {
+        Self {
+            state_machine: Machine::with_version(
+                ClusterVersion::NEWEST,
+                GroupId(1),
+                &SlotSet::full(),
+            ),
+            now,
+        }
     }
 
     fn load(
@@ -73,14 +79,14 @@ impl DryRun {
             if piece.slot_hash == Some(0) {
                 return Ok(CheckedSlot::default());
             }
-            self.execute(slot, &call).map_err(|cause| self.load_failure(slot, &cause))?;
+            self.execute(slot, &call).map_err(|cause| {
+                Failure::general(format!(
+                    "the cluster cannot take slot {slot} of the backup ({cause}), and is unchanged; try an earlier cut"
+                ))
+            })?;
             (hash, is_split) = (piece.slot_hash.unwrap_or(0), piece.sequence > 0);
         }
         let loaded = self.state_machine.slot_content(slot);
-        // Reject an empty key name if the cluster version predates support for it: it would load, but be inaccessible.
-        if !self.state_machine.rules().has_long_values() && has_empty_key(&loaded) {
-            return Err(self.load_failure(slot, "a key is empty"));
-        }
         // With another hash, keys have already expired between the pieces.
         let first_expiry = is_split
             .then(|| if loaded.content_hash() == hash { loaded.first_expiry() } else { Some(0) })
@@ -121,29 +127,4 @@ impl DryRun {
         self.state_machine.begin_entry(index, Term(1), self.now);
         index
     }
-
-    fn load_failure(&self, slot: Slot, cause: &str) -> Failure {
-        let remedy = if self.state_machine.rules().has_feeds() {
-            "try an earlier cut"
-        } else if self.state_machine.rules().loads_piece_format_6() {
-            "format 7, which has feeds, needs cluster version 8: upgrade all nodes, and raise --cluster-version-max; otherwise try an earlier cut"
-        } else if self.state_machine.rules().loads_piece_format_5() {
-            "format 6 needs cluster version 6: upgrade all nodes, and raise --cluster-version-max; otherwise try an earlier cut"
-        } else if self.state_machine.rules().loads_piece_format_4() {
-            "format 5 needs cluster version 5, and format 6 version 6: upgrade all nodes, and raise --cluster-version-max"
-        } else {
-            "long values, and long or empty keys, need cluster version 4, and formats 5 and 6 the version of that number: upgrade all nodes, and raise --cluster-version-max"
-        };
-        Failure::general(format!(
-            "the cluster cannot take slot {slot} of the backup ({cause}), and is unchanged; {remedy}"
-        ))
-    }
-}
-
-fn has_empty_key(content: &SlotContent) -> bool {
-    content.slot() == Slot::of_key(b"")
-        && content.databases().any(|database| {
-            content.strings(database).any(|(key, ..)| key.is_empty())
-                || content.collections(database).any(|(key, ..)| key.is_empty())
-        })
 }

@@ -42,11 +42,8 @@ impl BackupReporter {
         let (location, cut_ms) = (self.location.clone(), Some(point.time.0 / 1_000));
         let entry = BackupEntry { location, cut_ms, bytes, follows, ..BackupEntry::default() };
         let change = Some(CatalogueChange::Note(entry));
-        let master = &self.master;
-        let has_list = || master.users_and_settings().is_ok_and(|it| it.settings.is_some());
-        match master.request(&PlacementOperation::Backups { change }) {
-            // Do not warn before cluster version 5, which introduced the backup list.
-            Err(error) if !error.has_reason(GroupError::Refused) && has_list() => {
+        match self.master.request(&PlacementOperation::Backups { change }) {
+            Err(error) if !error.has_reason(GroupError::Refused) => {
                 log(&format!("warning: `sunstar ctl backups` lacks this cut: {}", error.text()));
             }
             _ => {}

@@ -6,11 +6,9 @@
 //! From cluster version 10 on, the restore first closes every slot to clients, and opens them when the users are in too.
 
 use clap::ArgMatches;
-use sunstar_backup::LoadQueue;
-use sunstar_base::{ClusterVersion, Micros, SlotSet, WallTime};
+use sunstar_base::{Micros, SlotSet, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_remote::master::MasterClient;
-use sunstar_remote::version;
 
 use super::capacity::{CapacityCheck, MemorySettings};
 use super::dry_run::check_slots;
@@ -27,12 +25,12 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store_with_keys(matches, &arguments::backup_location(matches))?;
     let (master, replaces) = (MasterClient::from_args(matches), matches.get_flag("replace"));
     // Check the target cluster both before and after reading the backup, because reading may take a long time.
-    let (version, query) = {
+    let query = {
         let mut target = TargetCluster::fetch_slot_states(&master)?;
         if !replaces {
             target.check_empty_or_resuming(None)?;
         }
-        (version::probe_version_by_backups(&mut target.client)?, target.backup_selection_filter()?)
+        target.backup_selection_filter()?
     };
     let (mut backup, origin) =
         selection::select_backup(matches, &store, query, arguments::scratch_bytes_max(matches))?;
@@ -41,12 +39,11 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let suffix = if is_newest { NEWEST_BACKUP_SUFFIX } else { "" };
     let (id, point) =
         (format!("{:016x}{suffix}", backup.identity.backup_id), backup.restore_point.clone());
-    let (slots, totals) =
-        check_slots(&mut backup, &SlotSet::full(), version, wall_time(), Some(&id))?;
+    let (slots, totals) = check_slots(&mut backup, &SlotSet::full(), wall_time(), Some(&id))?;
     origin.reject_ambiguous_empty(totals.key_count)?;
     let limits = MemorySettings::read(matches, &master, backup.metadata.as_ref())?;
     let unevictable = if limits.evicts_keys() && limits.evicts_only_volatile() {
-        no_ttl_bytes_by_slot(&mut backup, version)?
+        no_ttl_bytes_by_slot(&mut backup)?
     } else {
         Vec::new()
     };
@@ -56,13 +53,10 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let eviction_warned = capacity.check(&master)?;
     let mut target = TargetCluster::fetch_slot_states(&master)?;
     (target.checked_slots, target.eviction_warned) = (slots.clone(), eviction_warned);
-    target.queue = LoadQueue::new(version.rules());
     if !replaces {
         target.check_empty_or_resuming(Some(&id))?;
     }
-    if version.rules().closes_while_restoring() {
-        target.close(&id, replaces)?;
-    }
+    target.close(&id, replaces)?;
     let is_marked = target.clear_stale_slots(&point, &id)?;
     let is_intact =
         target.load_backup(&mut backup, &id, is_marked).map_err(add_partial_restore_hint)?;
@@ -104,11 +98,8 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
 }
 
 /// Returns, for each slot, the memory used by keys without a TTL.
-fn no_ttl_bytes_by_slot(
-    backup: &mut VerifiedBackup,
-    version: ClusterVersion,
-) -> Result<Vec<u64>, Failure> {
+fn no_ttl_bytes_by_slot(backup: &mut VerifiedBackup) -> Result<Vec<u64>, Failure> {
     let far_future = WallTime(wall_time().0 + FINITE_TTL_MAX.0);
-    let (slots, _) = check_slots(backup, &SlotSet::full(), version, far_future, None)?;
+    let (slots, _) = check_slots(backup, &SlotSet::full(), far_future, None)?;
     Ok(slots.iter().map(|it| it.bytes).collect())
 }

@@ -12,7 +12,7 @@ use sunstar_backup::{
 };
 use sunstar_base::call::call_of;
 use sunstar_base::restore::{CLOSING, call_in_run};
-use sunstar_base::{ClusterVersion, Micros, Slot, SlotSet, Time, WallTime};
+use sunstar_base::{Micros, Slot, SlotSet, Time, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
 use sunstar_client::{ClientError, Command, Options, Rejection, Reply};
@@ -20,7 +20,6 @@ use sunstar_kv::{PIECE_TOO_EARLY, StreamingSlotExport};
 use sunstar_placement::BackupFilter;
 use sunstar_remote::admin_request::PollTimer;
 use sunstar_remote::master::MasterClient;
-use sunstar_remote::version;
 
 use super::dry_run::{CheckedSlot, check_slots};
 use super::link_pool::LinkPool;
@@ -89,7 +88,7 @@ impl TargetCluster {
                         run: None,
                         slot_states,
                         checked_slots: Vec::new(),
-                        queue: LoadQueue::new(ClusterVersion::THIRD.rules()),
+                        queue: LoadQueue::default(),
                         in_flight: VecDeque::new(),
                         started,
                         eviction_warned: false,
@@ -100,7 +99,7 @@ impl TargetCluster {
                 }
                 Err(cause) => {
                     return Err(Failure::general(format!(
-                        "cannot look at the cluster's slots: {cause}; a restore needs a healthy cluster at cluster version 3 or later"
+                        "cannot look at the cluster's slots: {cause}; a restore needs a healthy cluster"
                     )));
                 }
             }
@@ -232,9 +231,8 @@ impl TargetCluster {
             return Ok(0);
         };
         let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
-        let version = version::probe_version_by_backups(&mut self.client)?;
         let changed = Slot::all().filter(|&it| has_changed(it)).collect();
-        let (left, _) = check_slots(backup, &changed, version, now, id)?;
+        let (left, _) = check_slots(backup, &changed, now, id)?;
         Ok(left
             .iter()
             .zip(slots)

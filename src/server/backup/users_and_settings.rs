@@ -43,9 +43,6 @@ pub(super) fn restore_users_and_settings(
     settings.retain(|name, _| {
         replaces || !present.settings.as_ref().is_some_and(|it| it.contains_key(name))
     });
-    if present.settings.is_none() && !std::mem::take(&mut settings).is_empty() {
-        log("warning: the backup's settings are left out, because they need cluster version 5");
-    }
     let mut users = users_to_restore(&metadata.users, &present.users, replaces);
     if users.is_empty() && metadata.users.iter().any(|line| !present.users.contains(line)) {
         log("the cluster keeps its own users; --replace-users would take the backup's");

@@ -189,7 +189,7 @@ fn resolve_lanes(
     nodes: usize,
     settings: &Settings,
 ) -> Result<(u16, FoundingConfigHash), String> {
-    let NodeConfig { data_dir, policy_overrides, cluster_version_max, .. } = &settings.node;
+    let NodeConfig { data_dir, policy_overrides, .. } = &settings.node;
     let found = read_identity(data_dir).and_then(|found| lanes.lanes_of(found.cluster));
     let count = lanes.requested_lanes.or(found).unwrap_or(1);
     if let Some(found) = found.filter(|&found| found != count) {
@@ -214,9 +214,6 @@ fn resolve_lanes(
     };
     if found.is_none() && policy_overrides.replicas.is_some_and(|it| u16::from(it) < count) {
         return Err("each lane is led by another replica: lower it, or raise --replicas".to_owned());
-    }
-    if found.is_none() && count > 1 && !cluster_version_max.rules().founds_with_lanes() {
-        return Err("earlier releases refuse the identity of such a cluster: drop this or --cluster-version-max".to_owned());
     }
     Ok((count, identity))
 }

@@ -219,7 +219,7 @@ pub static SETTINGS: &[Setting] = &[
         .with_default("atomic")
         .help(
             "For forwarded transactions and commands on keys of several groups: atomic runs them \
-             as Redis does (from cluster version 4 on), split slot by slot, refuse answers \
+             as Redis does, split slot by slot, refuse answers \
              CROSSSLOT. Within one group they are atomic",
         ),
     setting("resp.unordered_pipelines", "resp-unordered-pipelines", "BOOL")

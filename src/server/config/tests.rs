@@ -81,7 +81,6 @@ fn only_multiple_lanes_change_the_cluster_id_and_shard_map() {
     for (other, cause) in [
         (("cluster.replicas", "1"), "raise --replicas"),
         (("cluster.groups", "1366"), "lower --groups to 1365"),
-        (("cluster.version_max", "5"), "--cluster-version-max"),
     ] {
         let error = parse_with(&[("cluster.lanes", "3"), other]).expect_err(cause).to_string();
         assert!(error.contains(cause), "{error}");

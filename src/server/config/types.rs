@@ -275,7 +275,8 @@ pub(super) const NODE_LIST: CustomSettingType<Vec<NodeInfo>> = CustomSettingType
 pub(super) const CLUSTER_VERSION: CustomSettingType<ClusterVersion> = CustomSettingType {
     toml_type: TomlType::Integer,
     parse: |text| {
-        let known = IntRange(ClusterVersion::FIRST.0.into(), ClusterVersion::NEWEST.0.into());
+        let known =
+            IntRange(ClusterVersion::OLDEST_SERVED.0.into(), ClusterVersion::NEWEST.0.into());
         Ok(Optional(known).parse(text)?.map_or(ClusterVersion::NEWEST, ClusterVersion))
     },
     print: ClusterVersion::to_string,

@@ -129,7 +129,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
 }
 
 fn render_backups(view: &PlacementView, as_json: bool) -> Result<String, AdminError> {
-    let outlook = AdminError::require_cluster_v5(view.outlook.as_deref())?;
+    let outlook = AdminError::require_started(view.outlook.as_deref())?;
     let (status, backups) = (&outlook.backups, view.backups.as_deref().unwrap_or_default());
     Ok(if as_json {
         let entry = |backup: &BackupEntry| {

@@ -131,7 +131,7 @@ fn render_plan(
     view: &PlacementView,
     as_json: bool,
 ) -> Result<String, AdminError> {
-    let outlook = AdminError::require_cluster_v5(view.outlook.as_deref())?;
+    let outlook = AdminError::require_started(view.outlook.as_deref())?;
     let zones = zone_risks(view, &master.fetch_node_liveness()?);
     if as_json {
         let PlanStatus { policy, next, waits, .. } = outlook;

@@ -1,9 +1,8 @@
 //! Decides what is imported and what is skipped.
 
-use sunstar_base::Rules;
-use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
+use sunstar_base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use sunstar_cli::failure::Failure;
-use sunstar_rdb::{Collection, Item, Record, TypeName, Value};
+use sunstar_rdb::{Collection, Item, Record, Value};
 
 use super::options::DatabaseFilter;
 use super::skipped::{SkipReason, SkippedItem};
@@ -17,23 +16,15 @@ pub(super) enum ImportAction {
     Skip(SkippedItem),
 }
 
-/// The import filter: the databases that the user selected, and the target's limits.
-#[derive(Clone, Copy)]
-pub(super) struct ImportFilter {
-    pub(super) database_filter: DatabaseFilter,
-    /// The rules of the target's cluster version, which say what types and sizes it holds.
-    pub(super) rules: Rules,
-}
-
-impl ImportFilter {
+impl DatabaseFilter {
     pub(super) fn action_for_item(self, item: Item) -> Result<ImportAction, Failure> {
         let (reason, name) = match item {
             Item::Key(Record { key: None, .. }) => {
-                (SkipReason::KeyTooLong(self.key_bytes_max()), b"(too long to show)".to_vec())
+                (SkipReason::KeyTooLong, b"(too long to show)".to_vec())
             }
             Item::Key(Record { key: Some(key), database, value, expiry_ms }) => {
-                if let Some(database) = self.database_filter.find(database) {
-                    let write = self.action_for_key(database, key, value, expiry_ms);
+                if let Some(database) = self.find(database) {
+                    let write = action_for_key(database, key, value, expiry_ms);
                     return Ok(write.map_or_else(ImportAction::Skip, ImportAction::Write));
                 }
                 (SkipReason::OtherDatabase(database), key)
@@ -50,70 +41,36 @@ impl ImportFilter {
         };
         Ok(ImportAction::Skip(SkippedItem { reason, name }))
     }
+}
 
-    /// Decides whether to import or skip a key of a selected database.
-    pub(super) fn action_for_key(
-        self,
-        database: u8,
-        key: Vec<u8>,
-        value: Value,
-        expiry_ms: Option<i64>,
-    ) -> Result<KeyWrite, SkippedItem> {
-        let write = |key, content| Ok(KeyWrite { database, key, content, expiry_ms });
-        let (rules, value_bytes_max) = (self.rules, self.value_bytes_max());
-        let unsupported = |name: &str| SkipReason::UnsupportedType(TypeName(name.to_owned()));
-        let fits =
-            |all: &Collection| all.elements().flatten().all(|it| it.len() <= value_bytes_max);
-        let reason = match (self.key_skip_reason(&key), value) {
-            (Some(reason), _) => reason,
-            (None, value)
-                if !rules.has_collections()
-                    && (database != 0 || matches!(value, Value::Collection(_))) =>
-            {
-                SkipReason::TargetTooOld
-            }
-            (None, Value::Collection(stream))
-                if !stream.stream_state().groups.is_empty() && !rules.has_consumer_groups() =>
-            {
-                unsupported("stream with consumer groups (needs cluster version 5)")
-            }
-            (None, Value::Collection(hash))
-                if hash.has_field_ttls() && !rules.has_expiring_fields() =>
-            {
-                unsupported("hash with expiring fields (needs cluster version 5)")
-            }
-            (None, Value::String(value)) if value.len() <= value_bytes_max => {
-                return write(key, KeyContent::String(value));
-            }
-            (None, Value::Collection(value))
-                if value.memory_bytes() <= value_bytes_max || fits(&value) =>
-            {
-                return write(key, KeyContent::Collection(value));
-            }
-            (None, Value::Unsupported(kind)) => SkipReason::UnsupportedType(kind),
-            (None, Value::String(_) | Value::Collection(_) | Value::TooLarge) => {
-                SkipReason::ValueTooLarge(value_bytes_max)
-            }
-        };
-        Err(SkippedItem { reason, name: key })
-    }
-
-    /// Returns why the target cannot store a key with this name, or `None` if it can.
-    pub(super) const fn key_skip_reason(self, key: &[u8]) -> Option<SkipReason> {
-        match key.len() {
-            0 if !self.rules.has_long_values() => Some(SkipReason::EmptyKey),
-            length if length > self.key_bytes_max() => {
-                Some(SkipReason::KeyTooLong(self.key_bytes_max()))
-            }
-            _ => None,
+/// Decides whether to import or skip a key of a selected database.
+pub(super) fn action_for_key(
+    database: u8,
+    key: Vec<u8>,
+    value: Value,
+    expiry_ms: Option<i64>,
+) -> Result<KeyWrite, SkippedItem> {
+    let write = |key, content| Ok(KeyWrite { database, key, content, expiry_ms });
+    let fits = |all: &Collection| all.elements().flatten().all(|it| it.len() <= LONG_VALUE_MAX);
+    let reason = match (key_skip_reason(&key), value) {
+        (Some(reason), _) => reason,
+        (None, Value::String(value)) if value.len() <= LONG_VALUE_MAX => {
+            return write(key, KeyContent::String(value));
         }
-    }
+        (None, Value::Collection(value))
+            if value.memory_bytes() <= LONG_VALUE_MAX || fits(&value) =>
+        {
+            return write(key, KeyContent::Collection(value));
+        }
+        (None, Value::Unsupported(kind)) => SkipReason::UnsupportedType(kind),
+        (None, Value::String(_) | Value::Collection(_) | Value::TooLarge) => {
+            SkipReason::ValueTooLarge
+        }
+    };
+    Err(SkippedItem { reason, name: key })
+}
 
-    const fn key_bytes_max(self) -> usize {
-        if self.rules.has_long_values() { LONG_KEY_MAX } else { KEY_MAX }
-    }
-
-    pub(super) const fn value_bytes_max(self) -> usize {
-        if self.rules.has_long_values() { LONG_VALUE_MAX } else { VALUE_MAX }
-    }
+/// Returns why a key with this name cannot be stored, or `None` if it can.
+pub(super) fn key_skip_reason(key: &[u8]) -> Option<SkipReason> {
+    (key.len() > LONG_KEY_MAX).then_some(SkipReason::KeyTooLong)
 }

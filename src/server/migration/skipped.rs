@@ -7,6 +7,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use serde_json::{Value, json};
+use sunstar_base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Error, Reader, TypeName};
 
@@ -21,12 +22,9 @@ pub(super) struct SkippedItem {
 pub(super) enum SkipReason {
     UnsupportedType(TypeName),
     OtherDatabase(u64),
-    /// The target's cluster version supports neither collections nor databases other than 0.
-    TargetTooOld,
-    EmptyKey,
     /// The key is longer than the given limit, in bytes.
-    KeyTooLong(usize),
-    ValueTooLarge(usize),
+    KeyTooLong,
+    ValueTooLarge,
     /// A node of a Redis Cluster holds the key but not its slot, so no client sees it.
     UnownedSlot,
     /// A command in an append-only log cannot be replayed. Holds its name and, if Sunstar ran it, its error.
@@ -162,10 +160,8 @@ impl fmt::Display for SkipReason {
         match self {
             Self::UnsupportedType(kind) => write!(f, "type {kind}"),
             Self::OtherDatabase(number) => write!(f, "database {number}"),
-            Self::TargetTooOld => f.write_str("needs cluster version 3"),
-            Self::EmptyKey => f.write_str("empty key"),
-            Self::KeyTooLong(limit) => write!(f, "key above {} KiB", limit >> 10),
-            Self::ValueTooLarge(limit) => write!(f, "value above {} MiB", limit >> 20),
+            Self::KeyTooLong => write!(f, "key above {} KiB", LONG_KEY_MAX >> 10),
+            Self::ValueTooLarge => write!(f, "value above {} MiB", LONG_VALUE_MAX >> 20),
             Self::UnownedSlot => f.write_str("slot of another node"),
             Self::UnreadableLibrary => f.write_str("function library"),
             Self::BadLibrary(cause) => write!(f, "function library ({cause})"),

@@ -12,12 +12,12 @@ use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::scope::Scope;
 use sunstar_base::signal::Signal;
-use sunstar_base::{ClusterVersion, Rules, SLOT_COUNT, Slot, SlotSet};
+use sunstar_base::{SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
 use sunstar_client::{self as client, Answer, ClientError, Command, Rejection, Reply};
 use sunstar_rdb::Collection;
-use sunstar_remote::{connection, version};
+use sunstar_remote::connection;
 
 use super::collections::{self, EncodedCommandIter};
 use super::options::{DatabaseFilter, Options};
@@ -60,13 +60,6 @@ impl TargetCluster {
         let connect = || Client::connect_with(&options.target, client::Options::default(), &access);
         let client = (!options.dry_run).then(connect).transpose().map_err(Failure::no_response)?;
         Ok(Self { client, ..Self::default() })
-    }
-
-    /// Queries which data types and sizes the target supports. If the user lacks permission for that, an oversized write
-    /// fails later instead.
-    pub(super) fn rules(&mut self) -> Result<Rules, Failure> {
-        let Some(client) = &mut self.client else { return Ok(ClusterVersion::NEWEST.rules()) };
-        Ok(version::probe_version_by_types(client)?.rules())
     }
 
     /// Fails, here or in [`Self::finish_acl_checks`], if the user lacks permission for `write`. Its commands are sent as

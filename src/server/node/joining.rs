@@ -238,10 +238,7 @@ impl JoinAttempt<'_> {
     fn request_add_node(&self) -> Result<PlacementView, AdminError> {
         let NodeInfo { id, client_address, peer_address } = self.config.node.clone();
         let zone = self.config.zone.clone();
-        let status = status::fetch_node_status(&self.config.seed_address, false)?;
-        let accepts_memory =
-            status.cluster_version().is_none_or(|it| it.rules().takes_memory_of_new_nodes());
-        let memory = accepts_memory.then_some(self.memory_max);
+        let memory = Some(self.memory_max);
         let operation =
             PlacementOperation::AddNode { node: id, client_address, peer_address, zone, memory };
         let body = serde_json::to_string(&operation).expect("an operation is plain data");

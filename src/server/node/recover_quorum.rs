@@ -100,20 +100,11 @@ fn print_consequences(survivors: &[SurvivingReplica], map: &ShardMap) {
         let slots = slots_text(slots.iter().map(|slot| (slot.number(), slot.number())));
         outln!("{group}: slots that may have lost data: {slots}");
     }
-    let (newer, older): (Vec<_>, Vec<_>) = groups().partition(|it| it.will_reconcile_slot_owners());
-    if !newer.is_empty() {
+    if groups().next().is_some() {
         outln!(
             "Slots that moved without this node's knowledge may have lost data too. Recovered groups \
              serve again once g0 and every other group have a leader, and each slot has been given one \
              owner. `sunstar ctl epochs` then lists all slots that may have lost data."
-        );
-    }
-    for SurvivingReplica { group, cluster_version: version, .. } in older {
-        outln!(
-            "warning: the log of {group} ends in cluster version {version}, and slots are reconciled \
-             only from version 4 on. If this node missed a move, a slot may have two owners or none. \
-             Keep clients away unless the `slots` of all groups in /status add up to 16384; if they do \
-             not, finish the upgrade and repeat this command."
         );
     }
 }

@@ -65,15 +65,14 @@ impl AdminError {
         if response.is_starting() { Self::Starting(cause) } else { Self::NoResponse(cause) }
     }
 
-    /// Unwraps a response field that exists only from cluster version 5 on.
+    /// Unwraps a response field that the shard master leaves out until it has raised its version.
     ///
     /// # Errors
     /// If the field is missing.
-    pub fn require_cluster_v5<T>(part: Option<T>) -> Result<T, Self> {
+    pub fn require_started<T>(part: Option<T>) -> Result<T, Self> {
         part.ok_or_else(|| {
-            let message = "this needs version 5 of the cluster".to_owned();
-            let remedy = "finish the upgrade of all nodes".to_owned();
-            Self::Refused(GroupRefusal { reason: GroupError::Refused, message, remedy })
+            let (message, remedy) = ("the cluster is starting".to_owned(), "try again".to_owned());
+            Self::Refused(GroupRefusal { reason: GroupError::NotReady, message, remedy })
         })
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sunstar_base::ClusterId;
 
-use super::admin_request::{now, parse_json_response};
+use super::admin_request::now;
 use super::http;
 
 /// The timeout for querying an admin port's cluster ID.
@@ -47,11 +47,9 @@ pub(crate) fn common_cluster_id(
     Ok(cluster)
 }
 
-/// Queries the cluster ID at an admin port. Before release 0.1.5, only `/status` includes it.
+/// Queries the cluster ID at an admin port.
 pub(crate) fn query_cluster_id(address: &str) -> Option<ClusterId> {
-    let (_, named) = http::get_response_and_cluster_id(address, "/livez", PROBE_TIMEOUT).ok()?;
-    let status = || parse_json_response(address, http::get(address, "/status", PROBE_TIMEOUT));
-    named.or_else(|| id_in_status(&status().ok()?))
+    http::get_response_and_cluster_id(address, "/livez", PROBE_TIMEOUT).ok()?.1
 }
 
 pub(crate) fn id_in_status(status: &Value) -> Option<ClusterId> {

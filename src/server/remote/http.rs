@@ -38,11 +38,6 @@ impl Response {
         self.code == 503 && self.body.starts_with(b"recovering:")
     }
 
-    /// Whether the node could not parse the request's body. It then answers 400 with the code `no operation:`.
-    pub(crate) fn is_unknown_operation(&self) -> bool {
-        self.code == 400 && self.body.starts_with(b"no operation:")
-    }
-
     /// Returns the body of an error response as a human-readable message.
     pub fn error_message(&self) -> String {
         match serde_json::from_slice(&self.body) {

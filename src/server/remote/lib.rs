@@ -11,4 +11,3 @@ pub mod connection;
 pub mod http;
 pub mod master;
 pub mod status;
-pub mod version;

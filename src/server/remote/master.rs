@@ -12,7 +12,7 @@ use sunstar_admin::{
     ReplacementProgress, UserOperation, UsersAndSettings,
 };
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{ClusterId, GroupId, Incarnation, NodeId, Rules};
+use sunstar_base::{ClusterId, GroupId, Incarnation, NodeId};
 use sunstar_cli::{self as cli, errln, output_flag, value_flag};
 
 use super::admin_request::{AdminError, PollTimer, parse_json_response};
@@ -106,10 +106,6 @@ impl MasterClient {
                 let cluster = self.cluster_id.get();
                 let response =
                     http::send(cluster, address, "/placement", Some(&body), REQUEST_TIMEOUT);
-                // Only a node of an older release cannot parse an operation. That is a refusal, with a known outcome.
-                if response.as_ref().is_ok_and(http::Response::is_unknown_operation) {
-                    operation.check_supported(Rules::default()).map_err(AdminError::Refused)?;
-                }
                 parse_json_response(address, response)
             };
             match self.try_each_node(send, try_next) {

@@ -102,7 +102,6 @@ impl LifecycleRun<'_, '_> {
             stall_max_ms: 0,
             peers: peers.collect(),
             refused: Vec::new(),
-            version_at_hand: first_core.expected_cluster_version(self.world.now()),
             map: Arc::new(ShardMap::clone(peering.map())),
             keys: KeyPlacementReport::default(),
             outlook: None,

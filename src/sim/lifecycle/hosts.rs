@@ -62,11 +62,8 @@ impl LifecycleRun<'_, '_> {
         let listed = nodes.iter().map(|it| (it.id, it.peer_address.clone()));
         let (now, timeout) = (self.world.now(), spec.election_timeout);
         let bootstrap = Bootstrap::new(now, node.node_id, listed, founding, lanes, timeout);
-        let new_cluster = NewCluster {
-            nodes,
-            group_count: spec.groups,
-            random_id_bits: Some(self.random.u32(..)),
-        };
+        let new_cluster =
+            NewCluster { nodes, group_count: spec.groups, random_id_bits: self.random.u32(..) };
         self.world.node_mut(node.host).bootstrapper =
             Some(Bootstrapper::new(bootstrap, new_cluster));
     }

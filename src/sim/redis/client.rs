@@ -1,7 +1,7 @@
 //! A simulated Redis client with pipelining, redirects and retries.
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Sequence, SessionId, Slot, Time};
+use sunstar_base::{ConnectionId, Micros, NodeId, Sequence, SessionId, Slot, Time};
 use sunstar_client::Reply;
 use sunstar_history::Outcome::{Rejected, Unknown};
 use sunstar_history::{Begun, Operation, Outcome, Record};
@@ -220,12 +220,6 @@ impl RedisClient {
         {
             return self.backlog.push(request);
         }
-        // Use a plain write instead of compare-and-set: in cluster version 1, `WATCH` misses a create followed by a delete.
-        if let Operation::CompareAndSet { value, .. } = &request.commands[0].operation
-            && !watches_absent_keys(request.slot(), world)
-        {
-            request.commands[0].operation = Operation::Put { value: value.clone() };
-        }
         if !request.may_have_run {
             for command in &mut request.commands {
                 command.invoked = world.now();
@@ -367,13 +361,6 @@ impl RedisClient {
     fn connection(&mut self, node: NodeId) -> &mut Connection {
         self.connections.get_mut(&node).expect("it is connected")
     }
-}
-
-/// Whether the owner of `slot` runs a cluster version in which `WATCH` also tracks absent keys.
-fn watches_absent_keys(slot: Slot, world: &World) -> bool {
-    let owner = world.shard_map().group_of(slot);
-    let mut groups = world.reactors().flat_map(|it| it.status(false).groups);
-    groups.any(|it| it.group == owner && ClusterVersion(it.version).rules().marks_absent_keys())
 }
 
 fn history_record(command: Begun, outcome: Outcome, now: Time) -> Record {

@@ -119,7 +119,7 @@ impl Run<'_, '_> {
         self.tour_clients =
             TourClients::new(&mut self.next_client_id, &mut self.random, &mut self.world);
         // The trials of limits ask for errors, and reports of load would spread gathered keys.
-        (self.limit_tester.has_stopped, self.limit_tester.supports_rollback) = (true, true);
+        (self.limit_tester.has_stopped, self.limit_tester.has_begun) = (true, true);
         self.next_load_report_at = NEVER;
         self.is_load_on = true;
         for _ in 0..MOVE_COUNT {

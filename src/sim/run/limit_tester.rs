@@ -2,7 +2,7 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{ClusterVersion, ConnectionId, Micros, Rules, Slot};
+use sunstar_base::{ClusterVersion, ConnectionId, Micros, Slot};
 use sunstar_client::{Options, Reply};
 
 use super::{NEVER, ROUND_INTERVAL, Run};
@@ -33,8 +33,8 @@ pub(super) struct LimitTester {
     request_ids_by_connection: Vec<(ConnectionId, Vec<usize>)>,
     /// The indexes of the exactly-once (`ONCE`) test requests to resend with the next batch.
     retries: Vec<usize>,
-    /// Whether all groups have reached a cluster version that rolls back a request which exceeds a limit.
-    pub(super) supports_rollback: bool,
+    /// Whether all groups have reached a cluster version that is served.
+    pub(super) has_begun: bool,
     pub(super) has_stopped: bool,
     random: fastrand::Rng,
 }
@@ -46,7 +46,7 @@ impl LimitTester {
             redis_clients: HalfCloseClients::new(number, sunstar_base::NodeId::default()),
             request_ids_by_connection: Vec::new(),
             retries: Vec::new(),
-            supports_rollback: false,
+            has_begun: false,
             has_stopped: false,
             random,
         }
@@ -63,10 +63,10 @@ impl Run<'_, '_> {
         {
             return Ok(());
         }
-        if !self.limit_tester.supports_rollback && !self.all_groups_support_rollback() {
+        if !self.limit_tester.has_begun && !self.all_groups_serve() {
             return Ok(());
         }
-        self.limit_tester.supports_rollback = true;
+        self.limit_tester.has_begun = true;
         let LimitTester { test_requests, retries, random, .. } = &mut self.limit_tester;
         let (is_redis, tag) =
             (self.plan.gateway_config.is_some() && random.bool(), HASH_TAGS[random.usize(..2)]);
@@ -149,17 +149,17 @@ impl Run<'_, '_> {
         Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
     }
 
-    /// Whether every group has a replica at a cluster version that rolls back requests which exceed a limit.
-    pub(super) fn all_groups_support_rollback(&self) -> bool {
-        self.all_groups_have(Rules::undoes_calls)
+    /// Whether every group has a replica at a cluster version that is served.
+    pub(super) fn all_groups_serve(&self) -> bool {
+        self.all_groups_have(ClusterVersion::is_served)
     }
 
-    pub(super) fn all_groups_have(&self, rule: fn(Rules) -> bool) -> bool {
+    pub(super) fn all_groups_have(&self, is_wanted: fn(ClusterVersion) -> bool) -> bool {
         let replicas: Vec<_> =
             self.world.reactors().flat_map(|it| it.status(false).groups).collect();
         self.world.shard_map().groups.iter().all(|group| {
             let mut own = replicas.iter().filter(|replica| replica.group == group.id);
-            own.any(|replica| rule(ClusterVersion(replica.version).rules()))
+            own.any(|replica| is_wanted(ClusterVersion(replica.version)))
         })
     }
 

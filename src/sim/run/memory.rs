@@ -51,7 +51,7 @@ impl Run<'_, '_> {
     /// Fills the memory of a settled cluster through all groups at once, and frees it again.
     pub(super) fn fill_and_free_memory(&mut self) -> Result<(), Failure> {
         let values = self.plan.spec.values_to_fill_memory();
-        if values == 0 || !self.all_groups_support_rollback() {
+        if values == 0 || !self.all_groups_serve() {
             return Ok(());
         }
         let tags = self.hash_tag_per_group();

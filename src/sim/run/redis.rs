@@ -174,8 +174,7 @@ impl Run<'_, '_> {
         self.tour_clients.poll(pause_us, &mut self.world);
         self.feed_clients.poll(pause_us, &self.world.members(), &mut self.world);
         // Wait for the upgrade, because earlier cluster versions lack some commands and cross-group transactions.
-        self.fuzzers
-            .poll(pause_us.filter(|_| self.limit_tester.supports_rollback), &mut self.world);
+        self.fuzzers.poll(pause_us.filter(|_| self.limit_tester.has_begun), &mut self.world);
         for client in self.redis_clients.values_mut() {
             client.poll(workload, &mut self.world, &self.observations);
             self.history.append(&mut client.history);

@@ -1,6 +1,6 @@
 //! Checks that no job is popped for the workers of a node that has lost its power before the push.
 
-use sunstar_base::{Micros, NodeId, Rules};
+use sunstar_base::{Micros, NodeId};
 use sunstar_client::Reply;
 
 use super::Run;
@@ -29,7 +29,7 @@ impl Run<'_, '_> {
         let may_fail = self.plan.gateway_config.is_some()
             && self.options.siege.is_none()
             && self.world.fault_mix.is_enabled(Fault::PowerLoss)
-            && self.all_groups_have(Rules::reserves_for_waiters);
+            && self.all_groups_have(|it| it.rules().reserves_for_waiters());
         let Some(other) = other.filter(|_| may_fail) else { return Ok(()) };
         let [wait, push, count] = QUEUES[self.random.usize(..QUEUES.len())];
         for _ in 0..WORKERS {

@@ -1,6 +1,6 @@
 //! Converts collections to and from Redis' RDB representation.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::call::arguments_of;
 use sunstar_rdb as rdb;
 use sunstar_rdb::{StreamId, Type};
@@ -62,7 +62,7 @@ impl Collection<'_> {
     /// The first error of `check`.
     pub fn from_rdb<E>(
         source: &rdb::Collection,
-        rules: Rules,
+        rules: ReplayRules,
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<Option<Self>, E> {
         let mut own = Self::new(match source.kind() {

@@ -6,7 +6,7 @@
 //! A short command can overwrite one long item many times, as when `HEXPIRE` repeats a field. Undoing needs only the
 //! oldest value, so a call with a large log tracks which items it has saved and does not copy them again.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::collections::Set;
 use sunstar_meter as meter;
 
@@ -40,7 +40,7 @@ pub(crate) struct UndoLog<C> {
     /// The bytes that the running command's undo journal already used when this collection's undo log was started.
     journal_bytes: u64,
     saved_items: SavedItemKeys,
-    rules: Rules,
+    rules: ReplayRules,
 }
 
 /// The items that the current call has already saved for undo, identified by sort key and name.
@@ -74,7 +74,7 @@ impl<C> UndoLog<C> {
     pub(crate) fn new(
         journal_bytes: u64,
         saved_items: SavedItemKeys,
-        rules: Rules,
+        rules: ReplayRules,
         spare: Option<Box<Self>>,
     ) -> Box<Self> {
         let Some(mut log) = spare else {

@@ -4,7 +4,7 @@
 //! Not for use against an adversary. Each word is multiplied into the state and the two halves of the
 //! 128-bit product are folded together, as in wyhash and foldhash.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 
 const LENGTH_MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 const WORD_MIX: u64 = 0xd6e8_feb8_6659_fd93;
@@ -40,7 +40,7 @@ pub fn of_words(seed: u64, words: &[u64]) -> u64 {
 
 /// Hashes two non-random numbers, such as counters. Before cluster version 7, pairs with the same XOR collide.
 #[inline]
-pub fn of_counters(rules: Rules, [first, second]: [u64; 2]) -> u64 {
+pub fn of_counters(rules: ReplayRules, [first, second]: [u64; 2]) -> u64 {
     if rules.hashes_counters_apart() {
         of_words(0, &[first, second])
     } else {
@@ -146,7 +146,10 @@ mod tests {
     #[test]
     fn equal_xor_counters_collide_only_before_version_7() {
         let cancel = |rules| of_counters(rules, [8, 9]) == of_counters(rules, [10, 11]);
-        assert!(cancel(sunstar_base::ClusterVersion::SIXTH.rules()) && !cancel(Rules::NEWEST));
+        assert!(
+            cancel(sunstar_base::ClusterVersion::SIXTH.replay_rules())
+                && !cancel(ReplayRules::NEWEST)
+        );
     }
 
     #[test]

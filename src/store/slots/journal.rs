@@ -15,7 +15,7 @@
 use std::mem;
 
 use sunstar_base::collections::{Map, Set};
-use sunstar_base::{Rules, Slot};
+use sunstar_base::{ReplayRules, Slot};
 
 use super::breakdown::BytesByCategory;
 use super::feed_changes::FeedSavepoint;
@@ -46,7 +46,7 @@ pub(super) struct UndoJournal {
     /// The memory estimate of the undo records, which depends only on their content.
     pub(super) bytes: u64,
     /// The behaviour of the cluster version that the command runs under, which decides how memory use is counted.
-    pub(super) rules: Rules,
+    pub(super) rules: ReplayRules,
 }
 
 /// A group's key counts, content hash and memory use at the start of a command or at a savepoint, kept for undo.

@@ -1,6 +1,6 @@
 //! The log position and log time that determine key versions and expiry.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 
 /// What the log entry being applied determines: the version given to written keys, the time, and the feature set.
@@ -13,7 +13,7 @@ pub struct LogEntryContext {
     /// The offset in milliseconds from `now_ms`, which comes from log entries' timestamps, to the wall-clock time.
     pub log_to_wall_ms: i64,
     /// The cluster version rules of the current log entry.
-    pub rules: Rules,
+    pub rules: ReplayRules,
     /// Identifies the group and the term of the current log entry.
     pub group_and_term_id: u64,
 }

@@ -21,7 +21,7 @@
 
 use std::fmt::{self, Debug, Formatter};
 
-use sunstar_base::{Index, Rules, Slot, WallTime};
+use sunstar_base::{Index, ReplayRules, Slot, WallTime};
 
 use super::piece::{EntryChange, SlotPieceHeader, mark_last_piece};
 use crate::collection::ValueDiffCursor;
@@ -37,7 +37,7 @@ pub struct SlotExport {
     is_frozen: bool,
     /// The slot's clock at the export. Keys expired by then must not reappear in a group whose clock is behind.
     slot_time: WallTime,
-    rules: Rules,
+    rules: ReplayRules,
 }
 
 /// Names the content by its hash.
@@ -50,12 +50,12 @@ impl Debug for SlotExport {
 impl SlotExport {
     /// Creates an export of `table`. `slot_time` is the current time on the slot's clock.
     pub const fn new(slot: Slot, table: Table, is_frozen: bool, slot_time: WallTime) -> Self {
-        Self { slot, table, is_frozen, slot_time, rules: Rules::NEWEST }
+        Self { slot, table, is_frozen, slot_time, rules: ReplayRules::NEWEST }
     }
 
     /// Sets the cluster version whose formula this export uses to estimate the slot's memory use.
     #[must_use]
-    pub fn with_memory_estimate_rules(self, rules: Rules) -> Self {
+    pub fn with_memory_estimate_rules(self, rules: ReplayRules) -> Self {
         Self { rules, ..self }
     }
 

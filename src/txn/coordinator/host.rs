@@ -48,8 +48,8 @@ pub trait Host<B: Buffer> {
         None
     }
 
-    /// Returns whether [one request](crate::GROUPED) can prepare all of a group's slots. The groups must support that,
-    /// and [`Self::group_of`] must know which group owns each slot.
+    /// Returns whether [one request](crate::GROUPED) can prepare all of a group's slots. [`Self::group_of`] must
+    /// then know which group owns each slot.
     fn prepares_groups(&self) -> bool {
         false
     }
@@ -180,15 +180,13 @@ pub trait Buffer: Debug + Default + From<Vec<u8>> {
     fn add_all(&mut self, other: &Self);
 }
 
-/// Why a step or transaction failed. `E` is the host's error type. Steps use only the first three variants.
+/// Why a step or transaction failed. `E` is the host's error type. Steps use only the first two variants.
 #[derive(Debug)]
 pub enum Failure<E> {
     /// The step or transaction has had no effect.
     Refused(E),
     /// The step or transaction may have taken effect.
     Uncertain(E),
-    /// A group's cluster version does not support the transaction's steps.
-    TooOld,
     /// The transaction may have committed: the home slot's answer cannot be decoded.
     Unreadable,
     /// Another transaction kept a key locked for too long.

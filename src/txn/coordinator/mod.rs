@@ -600,20 +600,17 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Handles a rejected request to lock keys. A per-group request may still succeed slot by slot.
     fn on_step_rejected(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
         let is_per_group = self.group_prepare.is_some();
-        if is_per_group && (matches!(error, Failure::TooOld) || self.can_try_other_method(host)) {
+        if is_per_group && self.can_try_other_method(host) {
             self.retry_with_slot_prepare();
         } else {
-            self.fail_attempt(error, slot, host);
+            self.fail_attempt(error, slot);
         }
     }
 
-    /// Fails the attempt after a step that has had no effect. `TooOld` is retried, because a group may adopt a cluster
-    /// version slightly later than the gateway.
-    fn fail_attempt(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
-        let is_early =
-            matches!(error, Failure::TooOld) && host.now().since(self.started_at) < host.patience();
+    /// Fails the attempt after a step that has had no effect.
+    fn fail_attempt(&mut self, error: Failure<E>, slot: Slot) {
         self.conflicts.is_lock_holder_unconfirmed = true;
-        self.phase = Phase::Failing((!is_early).then_some(error), slot);
+        self.phase = Phase::Failing(Some(error), slot);
     }
 
     fn retry_round(&mut self, host: &mut impl Host<B>) {

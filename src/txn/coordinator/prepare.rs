@@ -91,7 +91,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let bytes = match outcome {
             Ok(bytes) => bytes,
             // A prepare with an unknown outcome has executed no write, so the transaction can fail with a definite timeout.
-            Err(Failure::Uncertain(_)) => return self.fail_attempt(Failure::TimedOut, slot, host),
+            Err(Failure::Uncertain(_)) => return self.fail_attempt(Failure::TimedOut, slot),
             // The coordinator only guessed this request, so retry and let the home slot work out the real ones. For
             // example, a guessed write that ran out of memory may be one that the transaction never makes.
             Err(Failure::Refused(_))
@@ -109,7 +109,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 return self.fall_back_to_run_in_log();
             }
             Err(error) if self.round_step == Step::Ask => {
-                return self.fail_attempt(error, slot, host);
+                return self.fail_attempt(error, slot);
             }
             Err(error) => return self.on_step_rejected(error, slot, host),
         };
@@ -155,7 +155,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 }
                 self.on_lock_conflict(slot, &bytes, host);
             }
-            _ => self.fail_attempt(Failure::TimedOut, slot, host),
+            _ => self.fail_attempt(Failure::TimedOut, slot),
         }
     }
 }

@@ -19,11 +19,6 @@ pub enum MemoryMessage<'a> {
         /// The maximum bytes of the group's state that the member has memory for.
         bytes: u64,
     },
-    /// A member's node is over its memory limit, and asks the leader to evict keys. Only in cluster version 5.
-    Shrink {
-        /// The size in bytes to which the group's state should shrink.
-        bytes: u64,
-    },
     /// A member's node seems to be over its memory limit, and asks the leader for the group's usage.
     Survey {
         /// The request's sequence number. Each sending core counts its own requests.
@@ -174,7 +169,6 @@ impl<'a> MemoryMessage<'a> {
             }
             Self::Reclaim => RoomArgs { topic: Topic::Reclaim, ..none },
             Self::Stalled { bytes } => RoomArgs { topic: Topic::Stalled, bytes, ..none },
-            Self::Shrink { bytes } => RoomArgs { topic: Topic::Shrink, bytes, ..none },
             Self::Trim { bytes_max } => RoomArgs { topic: Topic::Trim, bytes: bytes_max, ..none },
             Self::Survey { number } => RoomArgs { topic: Topic::Survey, number, ..none },
             Self::Report { number, data, unsure, evictable, spared, .. } => {
@@ -207,7 +201,6 @@ impl<'a> MemoryMessage<'a> {
             Topic::Exhausted => offer(ReservationStatus::Exhausted),
             Topic::Reclaim => Self::Reclaim,
             Topic::Stalled => Self::Stalled { bytes },
-            Topic::Shrink => Self::Shrink { bytes },
             Topic::Evicting => offer(ReservationStatus::Evicting),
             Topic::Survey => Self::Survey { number },
             Topic::Report => Self::Report {

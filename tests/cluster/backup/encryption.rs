@@ -11,9 +11,7 @@ use sunstar_testbed::{Cluster, Process, wait_until};
 use super::assert_refused;
 use super::schedules::{await_complete, await_trouble, complete, inspect};
 use crate::support::bucket::Bucket;
-use crate::support::{
-    ONE, connect, path_in, start_native, start_redis, sunstar, testbed, version_max,
-};
+use crate::support::{ONE, connect, path_in, start_native, start_redis, sunstar, testbed};
 
 const OLD: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 const OLD_ID: &str = "0d7b29c4c8181155";
@@ -86,14 +84,12 @@ fn an_encrypted_backup_is_continued_with_a_new_key_restored_and_exported() {
 
 #[test]
 fn each_fault_of_a_key_or_a_part_has_its_error_and_changes_nothing() {
-    // Only a schedule needs version 8.
-    let (cluster, mut client) = start_native(ONE, &[&version_max(7)]);
+    let (cluster, mut client) = start_native(ONE, &[]);
     let [to, plain, unused] = &["backup", "plain", "unused"].map(|it| path_in(&cluster, it));
     let (right, wrong) = (&key_file(&cluster, "a", &[OLD]), &key_file(&cluster, "b", &[NEW]));
     for words in [&["backup", plain][..], &["backup", to, right], &["backup", to, right]] {
         cluster.ctl().done(words);
     }
-    assert_refused(&cluster, &["backups", "schedule", unused, "--encrypt"], "needs version 8");
     client.put(b"later", b"kept").unwrap();
     let refuses = |flags: &[&str], cause| {
         let before = contents(to);

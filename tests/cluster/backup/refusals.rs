@@ -11,7 +11,7 @@ use sunstar_testbed::{Cluster, Ctl, Process, Proxy, free_address, proxy, wait_fo
 
 use super::{Bucket, assert_refused, call};
 use crate::support::resp::{fill, info_field, start_connected};
-use crate::support::{ONE, connect, path_in, start_native, testbed, version_max};
+use crate::support::{ONE, connect, path_in, testbed, version_max};
 
 fn back_up(cluster: &Cluster, name: &str) -> String {
     let location = path_in(cluster, name);
@@ -45,42 +45,6 @@ fn no_command_reaches_a_cluster_that_it_does_not_name() {
         assert!(!said.status.success() && format!("{said:?}").contains(cause), "{line}: {said:?}");
     }
     assert!(connect(&other).get(b"key").unwrap().value.is_some());
-}
-
-#[test]
-fn an_older_cluster_takes_a_backup_whole_or_keeps_its_keys() {
-    let source = testbed().start(ONE);
-    let [third, fourth] = [3, 4].map(|it| testbed().start_with(ONE, &[&version_max(it)]));
-    let (mut client, mut old) = (connect(&source), connect(&third));
-    // The slot of `b` is restored before the slots of the long value and of the long key.
-    old.put(b"b", b"old").unwrap();
-    let long_key = [&b"{a}"[..], &vec![b'k'; 20 << 10]].concat();
-    for (key, value) in [(&b"a"[..], vec![7; 2 << 20]), (&long_key, vec![7]), (b"", vec![7])] {
-        client.put(key, &value).unwrap();
-        let restore = ["restore", &back_up(&source, "backup"), "--replace"];
-        assert_refused(&third, &restore, "cluster version 4");
-        assert_eq!(old.get(b"b").unwrap().value.unwrap(), b"old");
-        assert_eq!(old.get(b"sunstar:restoring").unwrap().value, None);
-        fourth.ctl().done(&restore);
-        assert!(connect(&fourth).get(key).unwrap().value == Some(value));
-        client.delete(key).unwrap();
-    }
-    call(&mut client, "RPUSH b new");
-    third.ctl().done(&["restore", &back_up(&source, "backup"), "--replace"]);
-    assert_eq!(call(&mut old, "LLEN b"), Reply::Integer(1));
-}
-
-#[test]
-fn a_newer_backup_format_is_refused_before_any_key_is_removed() {
-    for (version, write) in [(4, "HSETEX a EX 9999 FIELDS 1 f v"), (5, "XADD a * field value")] {
-        let source = testbed().start(ONE);
-        let (target, mut old) = start_native(ONE, &[&version_max(version)]);
-        old.put(b"b", b"old").unwrap();
-        call(&mut connect(&source), write);
-        let restore = ["restore", &back_up(&source, "backup"), "--replace"];
-        assert_refused(&target, &restore, "raise --cluster-version-max");
-        assert_eq!(old.get(b"b").unwrap().value.unwrap(), b"old");
-    }
 }
 
 /// Writes parts of `value` to the keys `{a}0`, `{a}1`, … until the only node is full. One rejection is no

@@ -11,7 +11,7 @@ use sunstar_testbed::{Cluster, wait_for, wait_until};
 
 use super::assert_refused;
 use crate::support::resp::start_connected;
-use crate::support::{ONE, connect, path_in, sunstar, testbed, version_max};
+use crate::support::{ONE, connect, path_in, sunstar, testbed};
 
 /// The backups that are listed as complete, oldest first.
 pub(super) fn complete(cluster: &Cluster) -> Vec<String> {
@@ -36,39 +36,37 @@ pub(super) fn inspect(words: &[&str]) -> Value {
 
 #[test]
 fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
-    for version in [5, sunstar::base::ClusterVersion::NEWEST.0] {
-        let mut cluster = testbed().start_with(ONE, &[&version_max(version)]);
-        let [point, share] = ["a b?#%20", "share"].map(|name| cluster.directory().join(name));
-        let to = point.to_str().unwrap();
-        let ctl = cluster.ctl();
-        let schedule = |flags: &[&str]| ctl.done(&[&["backups", "schedule", to], flags].concat());
-        wait_until("the cluster has a list", || cluster.ctl().json(&["backups"]).0 == 0);
-        schedule(&["--every=1000d", "--keep=2"]);
-        let first = await_complete(&cluster, 1).remove(0);
-        assert_refused(&cluster, &["backup", to], "belongs to a schedule");
-        assert_refused(&cluster, &["backup", &first], "belongs to a schedule");
-        assert_refused(&cluster, &["backups", "schedule", "s3://b/a?x=1"], "share one location");
-        assert_refused(&cluster, &["backups", "schedule", "s3://id:key@b/a"], "ignore a password");
+    let mut cluster = testbed().start(ONE);
+    let [point, share] = ["a b?#%20", "share"].map(|name| cluster.directory().join(name));
+    let to = point.to_str().unwrap();
+    let ctl = cluster.ctl();
+    let schedule = |flags: &[&str]| ctl.done(&[&["backups", "schedule", to], flags].concat());
+    wait_until("the cluster has a list", || cluster.ctl().json(&["backups"]).0 == 0);
+    schedule(&["--every=1000d", "--keep=2"]);
+    let first = await_complete(&cluster, 1).remove(0);
+    assert_refused(&cluster, &["backup", to], "belongs to a schedule");
+    assert_refused(&cluster, &["backup", &first], "belongs to a schedule");
+    assert_refused(&cluster, &["backups", "schedule", "s3://b/a?x=1"], "share one location");
+    assert_refused(&cluster, &["backups", "schedule", "s3://id:key@b/a"], "ignore a password");
 
-        cluster.ctl().done(&["backups", "unschedule"]);
-        schedule(&["--every=1s", "--keep=1"]);
-        let second = await_complete(&cluster, 2).remove(1);
-        wait_until("the second is deleted", || !Path::new(&second).exists());
-        assert_eq!(inspect(&[&first])["sound"], true);
+    cluster.ctl().done(&["backups", "unschedule"]);
+    schedule(&["--every=1s", "--keep=1"]);
+    let second = await_complete(&cluster, 2).remove(1);
+    wait_until("the second is deleted", || !Path::new(&second).exists());
+    assert_eq!(inspect(&[&first])["sound"], true);
 
-        // The node is stopped first, because it could have checked the share and be about to create a file there.
-        cluster.kill_all();
-        fs::rename(&point, &share).unwrap();
-        cluster.start_all();
-        wait_until("the cluster has a list", || ctl.json(&["backups"]).0 == 0);
-        await_trouble(&cluster, "is gone: mount");
-        let listed = complete(&cluster);
-        assert!(listed.iter().all(|it| share.join(Path::new(it).file_name().unwrap()).exists()));
-        assert_eq!(fs::read_dir(&point).into_iter().flatten().count(), 0);
-        fs::rename(&share, &point).unwrap();
-        wait_until("it goes on", || !Path::new(&listed[1]).exists());
-        assert_eq!(schedule(&["--every=2h"])["schedule"]["keep"], 1);
-    }
+    // The node is stopped first, because it could have checked the share and be about to create a file there.
+    cluster.kill_all();
+    fs::rename(&point, &share).unwrap();
+    cluster.start_all();
+    wait_until("the cluster has a list", || ctl.json(&["backups"]).0 == 0);
+    await_trouble(&cluster, "is gone: mount");
+    let listed = complete(&cluster);
+    assert!(listed.iter().all(|it| share.join(Path::new(it).file_name().unwrap()).exists()));
+    assert_eq!(fs::read_dir(&point).into_iter().flatten().count(), 0);
+    fs::rename(&share, &point).unwrap();
+    wait_until("it goes on", || !Path::new(&listed[1]).exists());
+    assert_eq!(schedule(&["--every=2h"])["schedule"]["keep"], 1);
 }
 
 #[test]

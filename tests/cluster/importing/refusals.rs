@@ -3,7 +3,7 @@
 use sunstar::rdb::{Collection, Type, Writer};
 
 use super::{import, start_for_redis};
-use crate::support::{ONE, start_native, testbed, version_max};
+use crate::support::{ONE, start_native, testbed};
 
 const LOGIN: [&str; 2] = ["--user=mover", "--password-file=password"];
 
@@ -22,30 +22,17 @@ fn file() -> Vec<u8> {
 }
 
 #[test]
-fn what_the_cluster_version_lacks_is_found_before_the_flush() {
-    for (version, keys, value) in [(2, 1, b"old"), (4, 4, b"new")] {
-        let (cluster, mut client) = start_native(ONE, &[&version_max(version)]);
-        client.put(b"string", b"old").unwrap();
-        let report = import(&cluster, &file(), &["--flush"]);
-        assert_eq!(client.get(b"string").unwrap().value.unwrap(), value, "{report}");
-        let report = import(&cluster, &file(), &["--flush", "--skip-unsupported"]);
-        assert!(report["error"].is_null() && report["keys"] == keys, "{report}");
-    }
-}
-
-#[test]
-fn expiring_fields_are_refused_by_version_4_before_the_flush() {
-    let (mut file, mut hash) = (Writer::new(Vec::new()), Collection::new(Type::Hash));
-    hash.push_field_with_expiry(b"field", b"value", 1 << 43);
-    file.write_collection(b"hash", &hash, None).expect("room");
+fn a_key_that_cannot_be_stored_is_found_before_the_flush() {
+    let mut file = Writer::new(Vec::new());
+    file.write_string(b"string", b"new", None).expect("room");
+    file.write_string(&vec![b'k'; 70_000], b"1", None).expect("room");
     let file = file.finish().expect("room");
-    for (version, is_refused) in [(4, true), (5, false)] {
-        let (cluster, mut client) = start_native(ONE, &[&version_max(version)]);
-        client.put(b"string", b"old").unwrap();
-        let report = import(&cluster, &file, &["--flush"]);
-        assert_eq!(report["error"].is_string(), is_refused, "{report}");
-        assert_eq!(client.get(b"string").unwrap().value.is_some(), is_refused, "{report}");
-    }
+    let (cluster, mut client) = start_native(ONE, &[]);
+    client.put(b"string", b"old").unwrap();
+    let report = import(&cluster, &file, &["--flush"]);
+    assert_eq!(client.get(b"string").unwrap().value.unwrap(), b"old", "{report}");
+    let report = import(&cluster, &file, &["--flush", "--skip-unsupported"]);
+    assert!(report["error"].is_null() && report["keys"] == 1, "{report}");
 }
 
 #[test]

@@ -31,7 +31,6 @@ impl Gateways {
             ..self.settings.clone()
         };
         let mut gateway = Gateway::new(settings, TopologyView { node, ..view(&self.cluster) });
-        gateway.set_cluster_version(ClusterVersion::NEWEST);
         gateway.enable_invalidation_barriers();
         gateway.enable_cross_group_txns();
         self.cluster.gateways.insert(node, Vec::new());

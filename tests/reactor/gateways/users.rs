@@ -55,9 +55,6 @@ impl Gateways {
             keeper.guard.borrow_mut().update_users(table, Freshness::Current);
             self.at(at).set_acl(&keeper.guard);
         }
-        if let Some(settings) = self.at(at).keyspace_events_to_store() {
-            keeper.editor.store_unstored_settings(settings, &keeper.guard.borrow(), now);
-        }
         // A ticket has the node ID in its high half and the editor's attempt number in its low half.
         for it in self.cluster.admin_answers.extract_if(.., |it| it.ticket >> 32 == at.0) {
             let AdminOutcome::ShardMaster(answer) = it.answer else { panic!("no group is asked") };

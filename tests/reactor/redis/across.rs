@@ -1,6 +1,6 @@
 //! Commands, transactions and scripts on keys of several groups. `a`, `b` and `c` belong to three groups.
 
-use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
+use sunstar::base::{GroupId, Slot};
 
 use crate::gateways::Gateways;
 
@@ -166,32 +166,6 @@ fn a_waiter_of_one_group_is_served_as_soon_as_its_other_slot_is_free() {
         assert_eq!(gateways.say_briefly(waiter, wait), "");
         gateways.say_briefly(other, "MULTI\r\nSET a 1\r\nGET {f}x\r\nRPUSH b e\r\nEXEC");
         assert!(gateways.hear(waiter).ends_with("$1 e"), "{wait}");
-    }
-}
-
-#[test]
-fn nothing_is_split_whatever_version_a_gateway_believes_in() {
-    let (mut gateways, client) = Gateways::atomic(1).with_client();
-    gateways.first.set_cluster_version(ClusterVersion::FIRST);
-    assert_eq!(gateways.say(client, "MSETNX a 1 b 2"), ":1");
-    let mut gateways = Gateways::of_version(1, true, ClusterVersion::THIRD);
-    gateways.first.enable_cross_group_txns();
-    let client = gateways.connect(1);
-    let reply = gateways.say_within(client, "MSET a 1 b 2", 5_500);
-    assert!(reply.starts_with("-TRYAGAIN atomic work across groups needs cluster version 4"));
-    assert_eq!(gateways.say(client, "DBSIZE"), ":0");
-}
-
-#[test]
-fn a_reactor_advises_splitting_only_once_it_knows_that_the_version_is_too_low() {
-    for (version, can) in [(ClusterVersion::THIRD, false), (ClusterVersion::FOURTH, true)] {
-        let mut gateways = Gateways::of_version(3, true, version);
-        let advice = |gateways: &Gateways| {
-            gateways.cluster.reactor(NodeId(2)).supports_atomic_commit(gateways.cluster.now)
-        };
-        assert_eq!(advice(&gateways), Some(can));
-        gateways.cluster.restart(NodeId(2));
-        assert_ne!(advice(&gateways), Some(false), "it has heard of no leader yet");
     }
 }
 

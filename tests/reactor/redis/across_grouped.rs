@@ -52,9 +52,6 @@ fn each_other_group_gets_one_prepare_and_one_commit() {
     assert_eq!(count_steps(&mut gateways, client, &mset(1)), (2, 2));
     assert_eq!(count_steps(&mut gateways, client, &script), (2, 2));
     assert_eq!(gateways.say(client, "MGET key:0 key:1 key:2 key:29"), "*4 $1 2 $1 2 $1 2 $1 2");
-
-    let (mut gateways, client) = Gateways::atomic_of(3, ClusterVersion::FIFTH).with_setup(&mset(0));
-    assert_eq!(count_steps(&mut gateways, client, &mset(1)), (KEYS - 1, KEYS - 1));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A push of many elements serves the clients that wait across groups in shared rounds. `a`, `b` and `c` belong to three groups.
 
-use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::base::{ConnectionId, NodeId};
 
 use super::rivals::{QUIET, STEPS, multi, owner, three_groups, warm_client};
 use crate::gateways::Gateways;
@@ -86,14 +86,6 @@ fn nor_do_those_of_a_transaction_that_fills_two_queues() {
         let (key, job) = (["a", "b"][at / 20], format!("job{}", at % 20));
         assert_eq!(gateways.heard(worker), format!("*2 $1 {key} ${} {job}", job.len()));
     }
-}
-
-#[test]
-fn a_cluster_of_version_5_serves_them_one_after_another() {
-    let mut gateways = Gateways::atomic_of(3, ClusterVersion::FIFTH);
-    let rounds = rounds_to_serve(&mut gateways, 20, &["BLPOP a b 0"], &[1]);
-    assert!(rounds > 2 * QUIET as u64, "{rounds} rounds");
-    assert!(!gateways.has_sent(b"JOIN") && !gateways.has_sent(b"SERVE"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests that commands on the whole keyspace are atomic. `a`, `b` and `c` belong to three groups.
 
-use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
+use sunstar::base::{GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 
 use super::across::{TRANSFER, WHOLE, outcome};
@@ -83,16 +83,12 @@ fn a_swap_in_once_whose_gateway_dies_at_any_step_is_repeated_safely() {
 }
 
 #[test]
-fn a_script_swaps_databases_from_version_4_on() {
+fn a_script_swaps_databases() {
     let swap = "EVAL \"redis.call('set', 'c', 3) redis.call('swapdb', 0, 1) redis.call('set', 'b', 4) \
                 return redis.call('exists', 'a', 'b', 'c')\" 0";
     let (mut gateways, client) = Gateways::atomic(1).with_setup("MSET a 1 b 2");
     assert_eq!(gateways.say(client, &format!("{swap}\r\nMGET a b c")), ":1 *3 $-1 $1 4 $-1");
     assert_eq!(gateways.say(client, "SELECT 1\r\nMGET a b c"), "+OK *3 $1 1 $1 2 $1 3");
-
-    let (mut gateways, client) = Gateways::of_version(1, true, ClusterVersion::THIRD).with_client();
-    let refused = gateways.say(client, "EVAL \"return redis.call('swapdb', 0, 1)\" 0");
-    assert!(refused.starts_with("-ERR This Redis command is not allowed from script"), "{refused}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The order of pipelined commands on keys of several groups. `a`, `b` and `c` belong to three groups.
 
-use sunstar::base::{ClusterVersion, ConnectionId, GroupId, Slot};
+use sunstar::base::{ConnectionId, GroupId, Slot};
 
 use crate::gateways::Gateways;
 
@@ -235,20 +235,6 @@ fn a_reply_to_a_read_does_not_wait_for_later_ones_and_counts_once() {
     gateways.settle_without_loss();
     let after = gateways.first.totals();
     assert_eq!((after.hits - before.hits, after.misses - before.misses), (2, 1));
-}
-
-#[test]
-fn pipelines_and_surveys_work_before_the_groups_know_locks() {
-    for version in [ClusterVersion::FIRST, ClusterVersion::THIRD] {
-        let mut gateways = Gateways::of_version(1, true, version);
-        gateways.first.enable_cross_group_txns();
-        let client = pipelining(&mut gateways, 1);
-        assert_eq!(gateways.say(client, WRITES), "+OK +OK +OK +OK +OK");
-        assert_eq!(
-            gateways.say(client, "GET a\r\nGET b\r\nGET x\r\nDBSIZE"),
-            "$1 1 $4 late $-1 :5"
-        );
-    }
 }
 
 /// The simulator lowers the piece size in the middle of a run.

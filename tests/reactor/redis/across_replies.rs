@@ -1,6 +1,6 @@
 //! Large replies of transactions across groups stay out of the log. `a`, `b` and `c` belong to three groups.
 
-use sunstar::base::{ClusterVersion, ConnectionId};
+use sunstar::base::ConnectionId;
 
 use super::across_pipelines::lines;
 use super::rivals::{QUIET, Repeater, multi, repeat, three_groups};
@@ -24,20 +24,14 @@ fn fill(
 
 #[test]
 fn a_large_reply_is_not_sent_to_the_home_slot() {
-    for version in [ClusterVersion::FIFTH, ClusterVersion::SIXTH, ClusterVersion::SEVENTH] {
-        // The receipt of one group is too large, or only their sum.
-        for (tags, bytes) in [("b", 1_500_000), ("bc", 800_000)] {
-            let (mut gateways, client) = Gateways::atomic_of(3, version).with_client();
-            let reads = fill(&mut gateways, client, tags, 1, bytes);
-            let reply = gateways.call(client, &multi(&format!("INCR a; {reads}; INCR b")));
-            assert_eq!(reply.matches(&format!("${bytes} ")).count(), tags.len());
-            assert!(
-                gateways.frames.len() < 20_000,
-                "{version:?}, {tags}: {}",
-                gateways.frames.len()
-            );
-            assert_eq!(gateways.call(client, "MGET a b"), "*2 $1 1 $1 1");
-        }
+    // The receipt of one group is too large, or only their sum.
+    for (tags, bytes) in [("b", 1_500_000), ("bc", 800_000)] {
+        let (mut gateways, client) = Gateways::atomic(1).with_client();
+        let reads = fill(&mut gateways, client, tags, 1, bytes);
+        let reply = gateways.call(client, &multi(&format!("INCR a; {reads}; INCR b")));
+        assert_eq!(reply.matches(&format!("${bytes} ")).count(), tags.len());
+        assert!(gateways.frames.len() < 20_000, "{tags}: {}", gateways.frames.len());
+        assert_eq!(gateways.call(client, "MGET a b"), "*2 $1 1 $1 1");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::base::{ConnectionId, NodeId};
 use sunstar::kv::Limits;
 
 use super::across_time::integers;
@@ -57,25 +57,6 @@ fn a_script_sees_only_true_replies() {
         gateways.call(client, &eval(source, &keys.join(" ")));
         let source = "local sum = 0 for _, key in ipairs(KEYS) do sum = sum + redis.call('get', key) end return sum";
         assert_eq!(gateways.call(client, &eval(source, &keys.join(" "))), ":2400");
-    }
-}
-
-/// A new cluster's gateway assumes the newest version for two seconds, and then version 1 until it learns the true one.
-#[test]
-fn a_waiting_script_runs_whole_although_its_gateway_falls_back_to_version_1() {
-    let (mut gateways, clients) = three_groups().with_clients_at([1, 1]);
-    let script = eval("redis.call('incr', 'a') return redis.call('rpush', 'b', 1)", "a b");
-    for delay in 0..8 {
-        gateways.first.set_cluster_version(ClusterVersion::NEWEST);
-        gateways.say(clients[0], "DEL a b");
-        gateways.ask_and_pass(clients[0], &script, delay);
-        gateways.ask(clients[1], &script);
-        gateways.first.set_cluster_version(ClusterVersion::FIRST);
-        assert_eq!(
-            clients.map(|client| gateways.await_replies(client, 1)),
-            [":1", ":2"],
-            "{delay}"
-        );
     }
 }
 

@@ -1,6 +1,6 @@
 //! Commands that take whole values from one group to another. `a`, `b` and `c` belong to three groups.
 
-use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::base::{ConnectionId, NodeId};
 
 use super::across_scripts::{eval, fill};
 use super::across_time::{integers, skewed};
@@ -173,15 +173,10 @@ fn a_page_of_a_large_source_is_chosen_in_its_group() {
 
 #[test]
 fn a_script_gives_a_stream_the_form_of_the_version_in_force() {
-    for version in [ClusterVersion::FIFTH, ClusterVersion::NEWEST] {
-        let (mut gateways, [client]) = Gateways::atomic_of(3, version).with_clients_at([1]);
-        let fill = "for i = 1, 50 do redis.call('xadd', KEYS[1], i, 'field', i) end";
-        gateways.call(client, &eval(fill, "c"));
-        gateways.call(client, &eval(&format!("{fill} redis.call('rename', 'a', 'b')"), "a b"));
-        assert_eq!(gateways.call(client, "XLEN b"), ":50");
-        assert_eq!(
-            gateways.call(client, "MEMORY USAGE b"),
-            gateways.call(client, "MEMORY USAGE c")
-        );
-    }
+    let (mut gateways, [client]) = Gateways::atomic(1).with_clients_at([1]);
+    let fill = "for i = 1, 50 do redis.call('xadd', KEYS[1], i, 'field', i) end";
+    gateways.call(client, &eval(fill, "c"));
+    gateways.call(client, &eval(&format!("{fill} redis.call('rename', 'a', 'b')"), "a b"));
+    assert_eq!(gateways.call(client, "XLEN b"), ":50");
+    assert_eq!(gateways.call(client, "MEMORY USAGE b"), gateways.call(client, "MEMORY USAGE c"));
 }

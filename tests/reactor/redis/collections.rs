@@ -1,6 +1,6 @@
 //! Collections and blocking commands, through a gateway.
 
-use sunstar::base::{ClusterVersion, ConnectionId, GroupId, Slot};
+use sunstar::base::{ConnectionId, GroupId, Slot};
 
 use crate::gateways::Gateways;
 
@@ -50,22 +50,6 @@ fn hgetdel_returns_all_that_it_removes_although_no_frame_holds_it() {
     assert_eq!(gateways.say(client, fill), "$-1");
     assert_eq!(gateways.say(client, "HGETDEL h FIELDS 3 1 2 3").matches('x').count(), 2_700_000);
     assert_eq!(gateways.say(client, "HLEN h"), ":0");
-}
-
-/// Inside a script, the reply is the group's own: that of a node which has never heard of the command.
-#[test]
-fn a_command_of_a_later_cluster_version_is_unknown() {
-    let (mut gateways, client) =
-        Gateways::of_version(1, false, ClusterVersion::THIRD).with_client();
-    let script = "HSET h a 1 => :1
-         HGETDEL h FIELDS 1 a => -ERR unknown command 'HGETDEL': it needs cluster version 4: finish the upgrade of all nodes
-         EVAL \"return redis.pcall('hgetdel', KEYS[1])\" 1 h => -ERR Unknown Redis command called from script
-         MULTI => +OK
-         HSET h b 1 => +QUEUED
-         HGETDEL h FIELDS 1 a => -ERR unknown command 'HGETDEL': it needs cluster version 4: finish the upgrade of all nodes
-         EXEC => -EXECABORT Transaction discarded because of previous errors.
-         HLEN h => :1";
-    gateways.script(client, script);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Consumer groups, through a gateway.
 
-use sunstar::base::{ClusterVersion, GroupId, Slot};
+use sunstar::base::{GroupId, Slot};
 
 use super::rivals::owner;
 use crate::gateways::Gateways;
@@ -126,5 +126,4 @@ fn a_dump_without_counters_gets_the_counts_that_redis_works_out() {
     let mut gateways = Gateways::new(1, true);
     let counts = [0, 1, 2, 3, 4].map(|last| group_after(&mut gateways, last));
     assert_eq!(counts, [":0 :3", ":1 :2", "$-1 $-1", ":3 :0", "$-1 $-1"]);
-    assert_eq!(group_after(&mut Gateways::of_version(1, true, ClusterVersion::FIFTH), 1), "$-1 :2");
 }

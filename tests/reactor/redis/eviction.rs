@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::base::{ConnectionId, NodeId};
 use sunstar::reactor::RamUsage;
 
 use super::rivals::{
@@ -172,22 +172,6 @@ fn lasting_keys_keep_to_the_limit_while_expiring_ones_are_written() {
         // The groups may each take what is free with one pipeline.
         let held = data(&gateways, NodeId(1));
         assert!(held <= MAXMEMORY + 25 * VALUE as u64, "{policy} holds {held}");
-    }
-}
-
-#[test]
-fn a_cluster_of_version_5_keeps_to_the_limit() {
-    for policy in ["allkeys-lru", "volatile-lru"] {
-        let mut gateways = Gateways::atomic_of(3, ClusterVersion::FIFTH);
-        let client = limited(&mut gateways, policy);
-        fill(&mut gateways, client, "key", 0..1_000, "EX 1000");
-        assert_full(&mut gateways, MAXMEMORY);
-        let set = |it| format!("SET visits 1 EX 60\r\nSET lasting{it} {}", "v".repeat(VALUE));
-        assert_eq!(each(&mut gateways, client, 0..800, set) > 0, policy == "volatile-lru");
-        gateways.pass(100);
-        // An entry's size also has room for what is evicted while it is in flight.
-        let held = data(&gateways, NodeId(1));
-        assert!(held <= MAXMEMORY * 5 / 4, "{policy} holds {held}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! The histories of feeds give way to keys. `a`, `b` and `c` belong to three groups.
 
-use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Sequence};
+use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence};
 use sunstar::wire::client::{Operation, OperationKind, RequestBuilder, Status};
 
 use super::eviction::{configure, each, fill, left};
@@ -231,16 +231,4 @@ fn a_slot_moves_although_histories_fill_its_nodes() {
         assert!(store(&mut gateways, client, "b", MEMORY * 2 / 3), "{moved}");
         gateways.cluster.assert_converges(1_000);
     }
-}
-
-#[test]
-fn histories_stay_until_the_cluster_has_version_9() {
-    let cluster = small_cluster(1, 1);
-    let (mut gateways, client) =
-        Gateways::once_ready(cluster, true, ClusterVersion::EIGHTH).with_client();
-    fill_with_history(&mut gateways, client);
-    assert!(!store(&mut gateways, client, "b", MEMORY / 2));
-    gateways.cluster.hold_version(ClusterVersion::NINTH);
-    gateways.pass(3_000);
-    assert!(store(&mut gateways, client, "b", MEMORY / 2));
 }

@@ -1,6 +1,6 @@
 //! Tests the `FEED` commands through gateways, and the one wait that a feed's blocked readers share.
 
-use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
+use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
 
 use crate::cluster::Cluster;
 use crate::gateways::Gateways;
@@ -328,13 +328,10 @@ fn feeds_keep_the_order_of_a_pipeline_and_stay_out_of_transactions() {
 }
 
 #[test]
-fn a_cluster_client_is_redirected_and_an_older_cluster_names_the_remedy() {
-    let older = Gateways::of_version(1, true, ClusterVersion::SEVENTH);
-    for (gateways, error) in [(Gateways::new(3, false), "-MOVED"), (older, "finish the upgrade")] {
-        let (mut gateways, client) = gateways.with_client();
-        for command in ["CREATE {a}", "LIST {a}", "READ {a} 0-0000000000000000 BLOCK 0"] {
-            let reply = gateways.say(client, &format!("FEED {command}"));
-            assert!(reply.contains(error), "{command}: {reply}");
-        }
+fn a_cluster_client_is_redirected() {
+    let (mut gateways, client) = Gateways::new(3, false).with_client();
+    for command in ["CREATE {a}", "LIST {a}", "READ {a} 0-0000000000000000 BLOCK 0"] {
+        let reply = gateways.say(client, &format!("FEED {command}"));
+        assert!(reply.contains("-MOVED"), "{command}: {reply}");
     }
 }

@@ -85,7 +85,7 @@ fn a_waiter_is_served_between_two_transactions_on_all_slots() {
 #[test]
 fn a_gateway_that_splits_its_work_is_found_out() {
     let mut gateways = gateways(3, 0);
-    gateways.first.disable_cross_group_txns();
+    gateways.split_at_first();
     gateways.delay_max = 12;
     let is_torn = |number| {
         let mut recorder = Recorder::new(&mut gateways, &[1, 2]);

@@ -59,7 +59,7 @@ const POPS: [(&str, (&str, &str)); 9] = [
 
 #[test]
 fn what_is_popped_for_a_client_that_has_left_goes_back_as_it_was() {
-    for version in [ClusterVersion::THIRD, ClusterVersion::NEWEST] {
+    for version in [ClusterVersion::OLDEST_SERVED, ClusterVersion::NEWEST] {
         let (mut gateways, _, other) = gateways_of(version);
         for leave in [end, |gateways: &mut Gateways, client| gateways.first.on_close(client)] {
             for (command, (push, check)) in POPS {
@@ -76,7 +76,7 @@ fn what_is_popped_for_a_client_that_has_left_goes_back_as_it_was() {
 
 #[test]
 fn replies_that_were_never_written_go_back_last_first() {
-    for version in [ClusterVersion::THIRD, ClusterVersion::NEWEST] {
+    for version in [ClusterVersion::OLDEST_SERVED, ClusterVersion::NEWEST] {
         let (mut gateways, _, other) = gateways_of(version);
         gateways.script(other, "SELECT 2 => +OK");
         for (command, (push, check)) in POPS {
@@ -154,7 +154,7 @@ fn an_element_goes_back_once_whatever_happens_meanwhile() {
             cut(gateways, false);
         },
     ];
-    for version in [ClusterVersion::THIRD, ClusterVersion::NEWEST] {
+    for version in [ClusterVersion::OLDEST_SERVED, ClusterVersion::NEWEST] {
         for trouble in troubles {
             let (mut gateways, worker, other) = gateways_of(version);
             gateways.stuck.push(worker);

@@ -58,9 +58,9 @@ fn released(gateways: &mut Gateways, client: ConnectionId) -> String {
 
 #[test]
 fn writes_that_have_waited_for_a_hold_run_in_their_order() {
-    let cases = [(ClusterVersion::FOURTH, "FLUSHDB"), (ClusterVersion::NEWEST, "SWAPDB 8 9")];
-    for (version, command) in cases {
-        let (mut gateways, [client, other]) = Gateways::atomic_of(1, version).with_clients();
+    for command in ["FLUSHDB", "SWAPDB 8 9"] {
+        let (mut gateways, [client, other]) =
+            Gateways::atomic_of(1, ClusterVersion::NEWEST).with_clients();
         gateways.say(other, "SELECT 9");
         let pair = |number| format!("MSET x{number} old y {number}\r\nINCR y");
         let pairs = lines(0..10, pair);
@@ -252,17 +252,15 @@ fn a_blocked_client_goes_on_waiting_when_its_keys_part() {
 
 /// 0/0 has its sign bit set on x86-64, and clear on aarch64. `os.clock` shows what a script was charged.
 #[test]
-fn the_sign_of_nan_changes_no_charge_from_version_8_on() {
+fn the_sign_of_nan_changes_no_charge() {
     let script = "local n, t = struct.unpack('>d', struct.pack('>BBHI4', ARGV[1], 248, 0, 0)), {} \
         for i = 1, 40 do t[i + 0.5] = t[n] or rawget(t, n) or pcall(next, t, n) end \
         for _, f in pairs(math) do pcall(f, n, n) end \
         for _, f in ipairs{tostring, cmsgpack.pack, cjson.encode, bit.tohex} do pcall(f, n) end \
         return tostring(os.clock())";
-    for version in [ClusterVersion::SEVENTH, ClusterVersion::EIGHTH] {
-        let (mut gateways, client) = Gateways::of_version(1, true, version).with_client();
-        let [positive, negative] = [127, 255].map(|byte| {
-            gateways.exchange(client, format!("EVAL \"{script}\" 0 {byte}\r\n").as_bytes())
-        });
-        assert_eq!(positive == negative, version.rules().ignores_sign_of_nan(), "{version}");
-    }
+    let (mut gateways, client) = Gateways::new(1, true).with_client();
+    let [positive, negative] = [127, 255].map(|byte| {
+        gateways.exchange(client, format!("EVAL \"{script}\" 0 {byte}\r\n").as_bytes())
+    });
+    assert_eq!(positive, negative);
 }

@@ -1,6 +1,6 @@
 //! Tests that no key is expired or evicted while `CLIENT PAUSE` blocks writes.
 
-use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::base::{ConnectionId, NodeId};
 
 use super::eviction::{MAXMEMORY, fill, left, limited, limited_gateways};
 use super::rivals::gateway_setups;
@@ -43,14 +43,6 @@ fn a_due_key_is_hidden_but_neither_removed_nor_announced() {
         assert_eq!(gateways.heard(listener).matches("message").count(), 3);
         gateways.cluster.assert_replicas_agree();
     }
-}
-
-#[test]
-fn version_5_keeps_its_rule_that_every_entry_removes_due_keys() {
-    let (mut gateways, client) = Gateways::of_version(1, true, ClusterVersion::FIFTH).with_client();
-    gateways.call_and_pass(client, "SET a 1 PX 200\r\nCLIENT PAUSE 60000 WRITE", 400);
-    assert_eq!(gateways.call(client, "GET a"), "$-1");
-    assert_eq!(removed(&gateways), (1, 0));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests cluster-wide and per-node `CONFIG` settings.
 
+use sunstar::base::NodeId;
 use sunstar::base::settings::ClusterSettings;
-use sunstar::base::{ClusterVersion, NodeId};
 
 use super::rivals::three_groups;
 use crate::gateways::Gateways;
@@ -114,22 +114,6 @@ fn a_stored_value_that_is_out_of_range_gives_way_to_the_default_until_it_is_corr
 }
 
 #[test]
-fn keyspace_events_that_were_set_before_an_upgrade_are_stored_after_it() {
-    let (mut gateways, client) =
-        Gateways::of_version(3, true, ClusterVersion::FOURTH).with_client();
-    assert_eq!(gateways.say(client, "CONFIG SET notify-keyspace-events Ex"), "+OK");
-    gateways.cluster.hold_version(ClusterVersion::NEWEST);
-    gateways.pass(2_000);
-    gateways.first.set_cluster_version(gateways.cluster.reactor(NodeId(1)).cluster_version());
-    gateways.pass(200);
-    gateways.restart(true);
-    gateways.cluster.restart_all();
-    gateways.pass(3_000);
-    let stored = ClusterSettings::in_table(&gateways.cluster.users[&NodeId(2)].0.bytes);
-    assert_eq!(stored.get("notify-keyspace-events"), Some("xE"));
-}
-
-#[test]
 fn a_bad_value_changes_nothing() {
     let (mut gateways, [client]) = three_groups().with_clients_at([1]);
     for (bad, cause) in [
@@ -162,17 +146,4 @@ fn rewriting_makes_a_nodes_own_settings_the_clusters() {
     assert_eq!(values(&mut gateways, "slowlog-max-len"), ["7", "8", "7"]);
     restart_all(&mut gateways);
     assert_eq!(values(&mut gateways, "slowlog-max-len"), ["7"; 3]);
-}
-
-#[test]
-fn during_an_upgrade_only_keyspace_events_are_set_and_nothing_is_stored() {
-    let (mut gateways, client) =
-        Gateways::of_version(3, true, ClusterVersion::FOURTH).with_client();
-    let refused = gateways.say(client, "CONFIG SET maxmemory-policy allkeys-lru");
-    assert!(refused.contains("needs cluster version 5"), "{refused}");
-    let script = "CONFIG SET maxmemory-policy noeviction => +OK
-         CONFIG SET notify-keyspace-events Eg => +OK
-         CONFIG GET notify-keyspace-events => *2 $22 notify-keyspace-events $2 gE";
-    gateways.script(client, script);
-    assert!(gateways.cluster.users.values().all(|(table, _)| table.version == 0));
 }

@@ -1,7 +1,7 @@
 //! Commands, transactions and replies that are longer than a frame, and keys of every length.
 
 use sunstar::base::limits::LONG_KEY_MAX;
-use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::base::{ConnectionId, NodeId};
 use sunstar::kv::Limits;
 use sunstar::reactor::RamUsage;
 use sunstar::resp::Part;
@@ -136,7 +136,7 @@ fn keys_are_empty_or_long() {
 }
 
 #[test]
-fn a_script_takes_long_data_among_its_keys_from_version_8_on() {
+fn a_script_takes_long_data_among_its_keys() {
     let store = "redis.call('set', KEYS[2], #KEYS[1]) return #KEYS[1]";
     let refusal = |length| format!("-ERR the key has {length} bytes");
     let (mut gateways, client) = Gateways::atomic(3).with_client();
@@ -159,22 +159,6 @@ fn a_script_takes_long_data_among_its_keys_from_version_8_on() {
             gateways.exchange(client, misuse.as_bytes()).starts_with(refusal(length).as_bytes())
         );
     }
-    let (mut gateways, client) =
-        Gateways::of_version(1, true, ClusterVersion::SEVENTH).with_client();
-    let script = array(["EVAL", "return 1", "1", &text(1, 70_000)]);
-    assert!(gateways.exchange(client, script.as_bytes()).starts_with(refusal(70_000).as_bytes()));
-}
-
-/// A gateway may learn of a cluster version before a group has adopted it.
-#[test]
-fn groups_of_an_earlier_version_refuse_the_new_sizes() {
-    let (mut gateways, client) = Gateways::of_version(1, true, ClusterVersion::THIRD).with_client();
-    for length in [2 * MIB, 4 * MIB] {
-        let refusal = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n:0\r\n";
-        gateways.check(client, &[&array(["SET", "k", &text(1, length)]), "DBSIZE\r\n"], &[refusal]);
-    }
-    let set = array(["SET", &"k".repeat(20_000), "v"]);
-    gateways.check(client, &[&set], &["-ERR the key has 20000 bytes: 16384 at most\r\n"]);
 }
 
 #[test]

@@ -18,7 +18,7 @@ const CASES: &str = include_str!("traces/cases.txt");
 
 type Setup = (&'static str, fn() -> Gateways);
 
-const SETUPS: [Setup; 8] = [
+const SETUPS: [Setup; 7] = [
     ("cluster-mode", || Gateways::new(1, false)),
     ("one-group", || Gateways::atomic_of(1, ClusterVersion::NEWEST)),
     ("three-groups", || Gateways::atomic(1)),
@@ -34,7 +34,6 @@ const SETUPS: [Setup; 8] = [
         gateways.first.refuse_cross_group();
         gateways
     }),
-    ("version-4", || Gateways::atomic_of(3, ClusterVersion::FOURTH)),
 ];
 
 #[test]

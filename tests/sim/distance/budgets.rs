@@ -1,7 +1,7 @@
 //! The round trips of each kind of call. The tables of `docs/regions.md` say what to expect.
 
 use sunstar::base::call::call_of;
-use sunstar::base::{ClusterVersion, ConnectionId, GroupId, Micros, NodeId, Slot};
+use sunstar::base::{ConnectionId, GroupId, Micros, NodeId, Slot};
 use sunstar::client::{Command, Reply};
 use sunstar::sim::{ClusterSpec, Testbench};
 
@@ -182,11 +182,6 @@ fn a_later_message_does_not_overtake_that_of_a_script() {
 }
 
 #[test]
-fn messages_keep_their_order_through_a_gateway_that_gets_no_notes() {
-    assert_order_of_messages(three_regions_at(ClusterVersion::SEVENTH));
-}
-
-#[test]
 fn a_long_reply_waits_for_the_message_of_its_script() {
     let mut bench = three_regions();
     let [client, listener] = [1, 3].map(|node| bench.connect(NodeId(node)));
@@ -268,11 +263,7 @@ fn rows_of(heading: &str) -> Vec<Vec<&'static str>> {
 
 /// Starts the cluster of the page's example. Each node leads the group with its own number.
 fn three_regions() -> Testbench {
-    three_regions_at(ClusterVersion::NEWEST)
-}
-
-fn three_regions_at(version: ClusterVersion) -> Testbench {
-    let mut bench = Testbench::at_version(1, ClusterSpec::for_measuring(3), version);
+    let mut bench = Testbench::new(1, ClusterSpec::for_measuring(3));
     for (one, other, millis) in [(1, 2, 30), (1, 3, 80), (2, 3, 60)] {
         bench.set_round_trip(NodeId(one), NodeId(other), Micros::from_millis(millis));
     }

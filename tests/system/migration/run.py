@@ -220,21 +220,19 @@ def interruptions(lab, _):
 
 
 def unsupported(lab, _):
-    redis, sunstar = lab.redis("--databases", 17), lab.sunstar(cluster_version_max=3)
-    redis.script(f"MSET kept 1 grows 1 sorted 1 moved 1; XGROUP CREATE log g 0 MKSTREAM; SETRANGE large {MIB} x")
-    redis.pipeline([["RPUSH", "list", "x" * (MIB + 1)], ["MSET", "", 1, "k" * 20_000, 1]])
+    redis, sunstar = lab.redis("--databases", 17), lab.sunstar()
+    redis.script("MSET kept 1 renamed 1 moved 1")
+    redis("SET", "k" * 70_000, 1)
     redis.script("SELECT 16; SET beyond 1")
-    check(Import(lab, redis.url, sunstar, "--dry-run").end("--skip-unsupported")["keys"] == 9, "wrong count")
+    check(Import(lab, redis.url, sunstar, "--dry-run").end("--skip-unsupported")["keys"] == 3, "wrong count")
     redis.script("DEL beyond; SELECT 0")
     job = Import(lab, redis.url, sunstar, "--skip-unsupported").caught_up()
-    redis.script(f"SETRANGE grows {MIB} x; SORT list ALPHA STORE sorted; MOVE moved 16")
-    redis.script("XGROUP CREATE stream g 0 MKSTREAM")
-    redis("MSET", "huge", "x" * 3 * MIB, "log", "now a string")
+    redis("RENAME", "renamed", "r" * 70_000)
+    redis.script("MOVE moved 16")
     fence([redis])
     found = {row["reason"]: (row["count"], row["changes"]) for row in job.end()["skipped"]}
-    check(found == {"type stream with consumer groups (needs cluster version 5)": (1, 1), "database 16": (0, 1),
-                    "empty key": (1, 0), "key above 16 KiB": (1, 0), "value above 1 MiB": (2, 4)}, found)
-    check(sorted(sunstar("KEYS", "*")) == [b"kept", b"log"], "an outdated value was kept")
+    check(found == {"database 16": (0, 1), "key above 60 KiB": (1, 1)}, found)
+    check(sunstar("KEYS", "*") == [b"kept"], "an outdated value was kept")
     Import(lab, f"{redis.url}/16", sunstar).end("the databases 0 to 15")
 
 

@@ -152,7 +152,7 @@ def join_misconfigured(cluster):
 @trouble("upgrade_pending", {"One node holds the cluster version back": []}, size=2)
 def version_held(cluster):
     cluster[1].start()
-    cluster[2].start(cluster_version_max=2)
+    cluster[2].start(cluster_version_max=9)
 
 
 @trouble("protocol_errors", {"A node of another cluster keeps calling": []}, size=1)

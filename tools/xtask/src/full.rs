@@ -48,8 +48,8 @@ pub(crate) const STEPS: &[Step] = &[
         glommio,
     ),
     Step::new("zones", "Six nodes in three zones repair and balance themselves; needs root", zones),
-    Step::new("upgrades", "From each release, under load", upgrades),
-    Step::new("old-client", "Transactions of the Rust client that locks whole slots", old_client),
+    Step::new("upgrades", "From the last release, under load", upgrades),
+    Step::new("old-client", "Transactions of the last release's Rust client", old_client),
     Step::new(
         "backups",
         "The manual's examples, restored seconds, interruptions and damage",
@@ -81,17 +81,8 @@ pub(crate) const DISK_TOOLS: &[(&str, &str)] = &[
     ("qemu-storage-daemon", "qemu-utils"),
 ];
 
-/// The commits of the releases, and their newest cluster versions.
-const RELEASES: [(&str, &str); 8] = [
-    ("8973341", "1"),
-    ("d15a47d", "3"),
-    ("9cf6eb69", "4"),
-    ("9525027c", "5"),
-    ("3b1ab80c", "6"),
-    ("f32e52dc", "7"),
-    ("690a9768", "8"),
-    ("f2d885789", "9"),
-];
+/// The commit of the last release, from which an upgrade needs no downtime.
+const LAST_RELEASE: &str = "f2d885789";
 
 fn shipped(context: &Context) -> Result<()> {
     let command = builds::tests(context, "--test features --test cluster");
@@ -239,20 +230,17 @@ fn disk_check(context: &Context, arguments: &[&str]) -> Result<()> {
 
 fn upgrades(context: &Context) -> Result<()> {
     let (upgrade, new) = (builds::tool(context, "sunstar-upgrade")?, builds::server(context)?);
-    for (commit, version) in RELEASES {
-        let old = builds::release(context, commit)?;
-        cmd!(context.shell, "{upgrade} {old} {new} --from-version {version}").run()?;
-    }
-    Ok(())
+    let old = builds::release(context, LAST_RELEASE)?;
+    Ok(cmd!(context.shell, "{upgrade} {old} {new}").run()?)
 }
 
-/// That client coordinates its transactions itself, with the calls of cluster version 4. Its release has the tests.
+/// That client coordinates its transactions itself. Its release has the tests.
 fn old_client(context: &Context) -> Result<()> {
-    const COMMIT: &str = "9cf6eb69";
-    let (server, source) = (builds::server(context)?, context.path(&format!("source-{COMMIT}")));
-    let _inside = builds::enter_release(context, COMMIT, &source)?;
+    let server = builds::server(context)?;
+    let source = context.path(&format!("source-{LAST_RELEASE}"));
+    let _inside = builds::enter_release(context, LAST_RELEASE, &source)?;
     let tests =
-        builds::cargo_for_release(context, "test").args(["--test", "cluster", "transactions::"]);
+        builds::cargo_for_release(context, "test").args(["--test", "features", "transactions::"]);
     Ok(tests.env("SUNSTAR_TESTBED_PROGRAM", server).run()?)
 }
 

@@ -23,7 +23,7 @@ use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start, Told};
 use sunstar_txn::dating::StepTimes;
 
 use super::attempt::{Attempt, sign_pairs, watches_absent_key};
-use super::exchange::{Call, Exchange, RequestRound, error_from_reply, reply_of};
+use super::exchange::{Call, Exchange, RequestRound, reply_of};
 use super::result::TransactionError;
 use crate::api::answer::{Answer, ClientError};
 use crate::api::outcome::{Doubt, Rejection};
@@ -124,7 +124,7 @@ impl Commit {
             }
             Reply::Array(replies) => Ok(replies),
             Reply::Null => Err(TransactionError::Contended),
-            Reply::Error(text) => Err(error_from_reply(text)),
+            Reply::Error(text) => Err(TransactionError::Failed(text)),
             _ => Err(ClientError::Reply.into()),
         });
     }
@@ -286,15 +286,11 @@ fn step_outcome(outcome: Result<Answer, ClientError>) -> StepOutcome {
             value if Signal::in_reply(value) == Some(Signal::Denied) => {
                 Err(Failure::Refused(TransactionError::NeedsAllRights))
             }
-            [b'-', text @ .., b'\r', b'\n'] => {
-                Err(match error_from_reply(String::from_utf8_lossy(text).into_owned()) {
-                    TransactionError::ClusterTooOld => Failure::TooOld,
-                    error => Failure::Refused(error),
-                })
-            }
+            [b'-', text @ .., b'\r', b'\n'] => Err(Failure::Refused(TransactionError::Failed(
+                String::from_utf8_lossy(text).into_owned(),
+            ))),
             _ => Ok(answer.value),
         },
-        Err(ClientError::Rejected(Rejection::UnknownCommand)) => Err(Failure::TooOld),
         Err(ClientError::Rejected(Rejection::Denied)) => {
             Err(Failure::Refused(TransactionError::NeedsAllRights))
         }
@@ -306,7 +302,6 @@ fn step_outcome(outcome: Result<Answer, ClientError>) -> StepOutcome {
 fn error_from_failure(failure: Failure<TransactionError>) -> TransactionError {
     match failure {
         Failure::Refused(error) | Failure::Uncertain(error) => error,
-        Failure::TooOld => TransactionError::ClusterTooOld,
         Failure::Held | Failure::Endless | Failure::Unshared => TransactionError::Contended,
         Failure::TimedOut => ClientError::Rejected(Rejection::TimedOut).into(),
         Failure::Unreadable => ClientError::Unknown(Doubt::Forgotten).into(),

@@ -1,6 +1,5 @@
 //! The interface for transaction operations that need several round trips.
 
-use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot, Time};
 
 use super::result::TransactionError;
@@ -49,20 +48,11 @@ impl Call {
 pub(super) fn reply_of(outcome: Result<Answer, ClientError>) -> Result<Reply, TransactionError> {
     match outcome.and_then(Answer::into_reply) {
         Ok(reply) => match reply.value {
-            Reply::Error(text) => Err(error_from_reply(text)),
+            Reply::Error(text) => Err(TransactionError::Failed(text)),
             reply => Ok(reply),
         },
         Err(ClientError::Unknown(_)) => Err(ClientError::Rejected(Rejection::TimedOut).into()),
         Err(ClientError::Reply) => Err(ClientError::Rejected(Rejection::Malformed).into()),
         Err(error) => Err(error.into()),
-    }
-}
-
-/// Converts an error reply to one of the transaction's internal calls into a `TransactionError`.
-pub(super) fn error_from_reply(text: String) -> TransactionError {
-    if matches!(Signal::read(text.as_bytes()), Some(Signal::UnknownCommand { .. })) {
-        TransactionError::ClusterTooOld
-    } else {
-        TransactionError::Failed(text)
     }
 }

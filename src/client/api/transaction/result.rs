@@ -39,9 +39,6 @@ pub enum TransactionError {
     /// The closure attempted an unsupported operation, which the string describes.
     #[error("not supported in a transaction: {0}")]
     Unsupported(&'static str),
-    /// Transactions need cluster version 2, and version 4 if they write and have keys of several slots.
-    #[error("the transaction needs cluster version 4: finish the upgrade of all nodes")]
-    ClusterTooOld,
     /// The nodes refused to lock slots for this user, because that requires permission for all commands and keys.
     #[error(
         "a transaction that writes and has keys of several slots needs a user with all commands and keys: \

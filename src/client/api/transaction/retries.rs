@@ -48,9 +48,6 @@ impl RetryState {
             Err(TransactionError::Contended) if next < self.timeout => {
                 return ControlFlow::Continue(pause);
             }
-            Err(TransactionError::ClusterTooOld) if next < self.wait_timeout() => {
-                return ControlFlow::Continue(pause);
-            }
             Err(error) => Err(error.into()),
         })
     }

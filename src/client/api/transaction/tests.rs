@@ -54,8 +54,6 @@ fn unwatch_is_sent_only_if_exec_definitely_did_not_run() {
         let unanswered = [(name, Err(UNKNOWN_OUTCOME))];
         assert_eq!(read_and_commit(key, true, &unanswered), Err(UNKNOWN_OUTCOME.into()));
     }
-    let old = [("CROSS", Ok("-ERR unknown command 'CROSS'\r\n")), release];
-    assert_eq!(read_and_commit("b", true, &old), Err(TransactionError::ClusterTooOld));
 }
 
 #[test]

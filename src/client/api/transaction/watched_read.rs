@@ -48,9 +48,7 @@ impl<'a> WatchedRead<'a> {
                     self.attempt.watched.entry(self.slot).or_default().insert(key, sign);
                 }
                 Reply::Null if !self.found_keys_absent => self.keys_without_sign.push(key),
-                // Cluster version 1 reports signs as integers, which cannot reveal that a key was created and
-                // deleted.
-                _ => return Err(TransactionError::ClusterTooOld),
+                _ => return Err(ClientError::Rejected(Rejection::Malformed).into()),
             }
         }
         self.found_keys_absent = true;

@@ -240,7 +240,7 @@ impl Channel {
         if command.is_read() {
             staged.push(Sequence(0), command, caller);
         } else {
-            let flags = command.flags | if shared.flags_chained_writes { FLAG_ORDERED } else { 0 };
+            let flags = command.flags | FLAG_ORDERED;
             staged.push(self.next_sequence, &WireFields { flags, ..*command }, caller);
             self.next_sequence.0 += 1;
             self.last_write_poll = shared.poll_count;
@@ -313,16 +313,6 @@ impl Channel {
         self.release_target_links(shared);
         self.lanes.release_links(shared);
         self.stop_probing(shared);
-    }
-
-    /// Gives up this group's own connection if a new limit on connections per node makes it share another group's. Does
-    /// nothing while commands are outstanding, because switching connections could reorder them.
-    pub(super) fn release_surplus_link(&mut self, shared: &mut SharedState) {
-        if self.is_idle()
-            && shared.group_of_receiving_core(self.target_node, self.group) != self.group
-        {
-            self.release_all_links(shared);
-        }
     }
 
     /// Handles a connection becoming ready. Returns whether this channel may have been waiting for it.

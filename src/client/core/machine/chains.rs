@@ -43,11 +43,6 @@ impl Core {
         self.last_submit_order += 1;
     }
 
-    /// Sets whether the server is told which writes may run only right after the previous one. Needs cluster version 5.
-    pub const fn mark_chains(&mut self, marks: bool) {
-        self.shared.flags_chained_writes = marks;
-    }
-
     /// Takes the next command that was held back to preserve order. It has no outcome until it is resumed or rejected.
     #[inline]
     pub fn take_parked(&mut self) -> Option<Parked> {

@@ -19,14 +19,10 @@ impl Core {
         self.shared.session_owner = Some(owner);
     }
 
-    /// Limits the connections to each other node to two, for the `gateway` of a node with `smp` cores; `None` lifts the limit.
-    pub fn limit_links(&mut self, gateway: Option<PeerCore>, smp: u16) {
-        let relay = gateway.map(|it| RelayRoute::for_gateway(it, smp));
-        if std::mem::replace(&mut self.shared.relay_route, relay) != relay {
-            for channel in &mut self.channels {
-                channel.release_surplus_link(&mut self.shared);
-            }
-        }
+    /// Limits the connections to each other node to two, for the `gateway` of a node with `smp` cores. Call it before
+    /// the first connection.
+    pub fn limit_links(&mut self, gateway: PeerCore, smp: u16) {
+        self.shared.relay_route = Some(RelayRoute::for_gateway(gateway, smp));
     }
 
     /// Like `handle_connected`, for a connection to the client's own `node`, which has `smp` cores.

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_store::string::{LongString, StrRef};
@@ -66,7 +66,7 @@ pub(super) fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 }
 
 impl Operator {
-    fn parse(name: &[u8], sources: usize, rules: Rules) -> Outcome<Self> {
+    fn parse(name: &[u8], sources: usize, rules: ReplayRules) -> Outcome<Self> {
         let name = name.to_ascii_uppercase();
         let operator = match &name[..] {
             b"AND" => CombineAllSources(0xff, BITWISE_AND),

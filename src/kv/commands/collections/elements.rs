@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::{Id, cursor};
 use sunstar_store::collection::{Collection, Element, Kind};
@@ -191,7 +191,7 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-fn parse_cursor(text: &[u8], rules: Rules) -> Outcome<u64> {
+fn parse_cursor(text: &[u8], rules: ReplayRules) -> Outcome<u64> {
     work::charge_parsing(text);
     let read = if rules.follows_redis_7_4() { cursor::parse_strict } else { cursor::parse_lenient };
     read(text).ok_or(static_error("ERR invalid cursor"))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_commands::Id;
 use sunstar_store::collection::Kind::{self, Set, SortedSet};
 use sunstar_store::collection::{Collection, Element};
@@ -140,7 +140,7 @@ impl<'a> SetOperation<'a> {
         })
     }
 
-    fn parse_options(&mut self, words: &[&[u8]], rules: Rules) -> Outcome {
+    fn parse_options(&mut self, words: &[&[u8]], rules: ReplayRules) -> Outcome {
         let allows_weights =
             self.operator != SetOperator::Difference && self.output != OutputMode::Count;
         let mut words = words.iter();

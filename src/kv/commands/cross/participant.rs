@@ -15,7 +15,7 @@ use sunstar_txn::{Answer, Transaction};
 use super::answers::{reply_lock_conflict, write_answer};
 use super::prepared::{HoldRecord, LOG2_RNG_DRAWS_PER_REQUEST, WriteSet};
 use super::txn_step::{StepRejection, TxnStep, validity_window};
-use super::{grouped, legacy, prefetch, transfers};
+use super::{grouped, prefetch, replay, transfers};
 use crate::api::memory_budget::MemoryBudget;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, limit_error};
@@ -357,7 +357,7 @@ fn run_slot_writes(space: &mut Keyspace<'_>, part: WriteSet<'_>, reply: &mut Rep
         if space.rules().commits_without_limits() {
             run_committed_write(space, call, encoded_writes.is_empty(), reply)?;
         } else {
-            legacy::apply_committed_write(space, call);
+            replay::apply_committed_write(space, call);
         }
         space.tables_mut().seal_feed_events();
     }

@@ -5,8 +5,8 @@ use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
 
 use crate::calls::failure::{Failure, owned_error};
-use crate::calls::legacy::ScriptRequest;
 use crate::calls::remote::request_digest;
+use crate::calls::replay::ScriptRequest;
 use crate::calls::reply_parsing::parse_int;
 use crate::calls::{Keyspace, Outcome};
 

@@ -1,6 +1,6 @@
 //! How a slot takes locks and chooses the timestamp when it handles a request of a transaction's coordinator.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_txn::dating::{StepParams, StepTimes, ValidityWindow};
 use sunstar_txn::envelope::StepHeader;
@@ -38,7 +38,7 @@ pub(crate) enum StepRejection {
 impl TxnStep {
     pub(crate) fn new(
         StepHeader { transaction, params, covers_all_slots_in_group }: StepHeader,
-        rules: Rules,
+        rules: ReplayRules,
     ) -> Self {
         let params = params.filter(|_| rules.has_transaction_terms());
         Self { transaction, params, may_use_all_group_slots: covers_all_slots_in_group }
@@ -48,7 +48,7 @@ impl TxnStep {
         self.params.is_some_and(|params| params.was_blocked)
     }
 
-    pub(crate) fn yields_to_waiters(&self, rules: Rules) -> bool {
+    pub(crate) fn yields_to_waiters(&self, rules: ReplayRules) -> bool {
         rules.yields_ranges_to_waiters()
             && self.params.is_some_and(|params| params.yields_to_waiters)
     }

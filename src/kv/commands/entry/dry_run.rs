@@ -4,7 +4,7 @@
 //! decides the transaction runs the command for real, and compares the requests.
 
 use sunstar_base::call::arguments_of;
-use sunstar_base::{Rules, Slot};
+use sunstar_base::{ReplayRules, Slot};
 use sunstar_meter as meter;
 use sunstar_store::slots::LogEntryContext;
 use sunstar_txn::Keepers;
@@ -35,8 +35,10 @@ const DRY_RUN_SLOT: Slot = Slot::new(0x3fff).expect("below the count");
 /// home's group, and scripts are allowed.
 pub fn predict_per_slot_requests(call: &[u8], keepers: Option<&Keepers>) -> Option<MessagesBySlot> {
     let args = arguments_of(call)?;
-    let mut state =
-        State::new_scratch(LogEntryContext { rules: Rules::NEWEST, ..LogEntryContext::default() });
+    let mut state = State::new_scratch(LogEntryContext {
+        rules: ReplayRules::NEWEST,
+        ..LogEntryContext::default()
+    });
     let budget = MemoryBudget::new(DRY_RUN_MEMORY_LIMIT, &DRY_RUN_LIMITS, 0, 0);
     let bounds =
         CallContext { position: GroupLogPosition::default(), limits: &DRY_RUN_LIMITS, budget };

@@ -12,7 +12,7 @@ use crate::calls::failure::MALFORMED;
 use crate::calls::{Keyspace, Outcome, Reply};
 use crate::commands::blocking;
 use crate::commands::cross::answers::write_answer;
-use crate::commands::cross::legacy::slot_locks;
+use crate::commands::cross::replay::slot_locks;
 use crate::commands::cross::txn_step::TxnStep;
 use crate::commands::cross::{home, local, participant, pipelines};
 use crate::commands::rehearsal::prepare;

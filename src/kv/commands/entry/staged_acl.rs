@@ -1,6 +1,6 @@
 //! Checks ACL permissions for a large command that a native client uploaded in pieces, once it is reassembled.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::call::arguments_of;
 use sunstar_base::stage::operations_of;
 use sunstar_commands::grants::Grants;
@@ -17,7 +17,7 @@ const DENIED_ERROR: Failure = static_error(sunstar_base::signal::DENIED);
 
 /// Checks the permissions for a command that was uploaded in pieces. Only native operations and commands on keys
 /// (alone, in a transaction or in `ONCE`) can be allowed.
-pub(super) fn check_permissions(grants: &[u8], args: &[&[u8]], rules: Rules) -> Outcome {
+pub(super) fn check_permissions(grants: &[u8], args: &[&[u8]], rules: ReplayRules) -> Outcome {
     let permissions =
         Permissions { grants: Grants::read(grants, rules), encoded_len: grants.len() };
     if let Some(operations) = operations_of(args) {

@@ -1,6 +1,6 @@
 //! The arguments of a search, checked in the order in which Redis reports their errors.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_commands::{Command, Id};
 use sunstar_store::collection::Collection;
 use sunstar_txn::envelope::CallArgs;
@@ -25,7 +25,7 @@ pub(super) struct GeoQuery<'a> {
     pub(super) store_key: Option<&'a [u8]>,
     pub(super) stores_distances: bool,
     is_from_member: bool,
-    rules: Rules,
+    rules: ReplayRules,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -44,7 +44,11 @@ impl ReplyOptions {
 }
 
 impl<'a> GeoQuery<'a> {
-    pub(super) fn parse(args: Args<'a>, index: &Collection<'_>, rules: Rules) -> Outcome<Self> {
+    pub(super) fn parse(
+        args: Args<'a>,
+        index: &Collection<'_>,
+        rules: ReplayRules,
+    ) -> Outcome<Self> {
         let mut query = Self { rules, ..Self::default() };
         let mut options = &args.all[query.parse_positional(args, index)?..];
         while let [option, values @ ..] = options {

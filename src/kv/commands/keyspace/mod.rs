@@ -1,7 +1,7 @@
 //! Commands on the whole keyspace, in a script or a transaction. They need a group that has all slots, or a transaction
 //! across groups that locks them range by range (`cross::slots_in_range`).
 
-mod legacy;
+mod replay;
 pub(super) mod scan_page;
 mod slot_range;
 pub(super) mod slots;
@@ -139,7 +139,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
         changes.invalidate_all();
     }
     if !space.rules().meters_flushes() {
-        return legacy::flush(space, args, reply);
+        return replay::flush(space, args, reply);
     }
     let selected = space.scope.database;
     let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { selected..selected + 1 };

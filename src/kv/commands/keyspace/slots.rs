@@ -2,7 +2,7 @@
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::scope::database_of;
-use sunstar_base::{Rules, Slot};
+use sunstar_base::{ReplayRules, Slot};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Entry;
 
@@ -27,7 +27,7 @@ pub(crate) struct ScanArgs<'a> {
 
 impl<'a> ScanArgs<'a> {
     /// Parses `[COUNT n] [MATCH pattern] [TYPE type]`.
-    pub(crate) fn parse(words: &[&'a [u8]], rules: Rules) -> Outcome<Self> {
+    pub(crate) fn parse(words: &[&'a [u8]], rules: ReplayRules) -> Outcome<Self> {
         let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
         while let Some(word) = words.next() {

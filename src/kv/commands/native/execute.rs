@@ -154,17 +154,17 @@ impl KeyChange<'_> {
 #[cfg(test)]
 mod tests {
     use sunstar_base::limits::VALUE_MAX;
-    use sunstar_base::{ClusterVersion, Rules, Slot, SlotSet};
+    use sunstar_base::{ClusterVersion, ReplayRules, Slot, SlotSet};
     use sunstar_store::slots::{LogEntryContext, Ownership};
 
     use super::*;
 
     fn run(operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
-        run_operations(Rules::NEWEST, operations)
+        run_operations(ReplayRules::NEWEST, operations)
     }
 
     fn run_operations(
-        rules: Rules,
+        rules: ReplayRules,
         operations: &[Operation<'_>],
     ) -> (Vec<Outcome>, Option<Vec<u8>>) {
         let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
@@ -179,7 +179,7 @@ mod tests {
     fn the_largest_value_fits_and_no_larger() {
         let (key, value) = (&b"k"[..], vec![b'x'; VALUE_MAX + 1]);
         let (outcomes, stored) = run_operations(
-            ClusterVersion::THIRD.rules(),
+            ClusterVersion::THIRD.replay_rules(),
             &[
                 Operation::Put { key, value: &value },
                 Operation::CompareAndSet { key, expected: None, value: &value },

@@ -1,6 +1,6 @@
 //! The configuration of a rehearsal, in which a gateway executes a cross-group transaction on copies of its keys.
 
-use sunstar_base::{Rules, Slot};
+use sunstar_base::{ReplayRules, Slot};
 use sunstar_txn::SlotRanges;
 
 use super::cache::KeyCopyCache;
@@ -19,7 +19,7 @@ pub struct RehearsalConfig {
     /// The size limit of one request to a group, in bytes.
     pub call_bytes_max: usize,
     /// The features of the active cluster version. Groups may not support requests introduced by later versions.
-    pub rules: Rules,
+    pub rules: ReplayRules,
     /// The copies of keys that this core fetched for earlier cross-group transactions, cached for reuse.
     pub cache: KeyCopyCache,
 }

@@ -161,7 +161,7 @@ fn run_exactly_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         Call::from_args(space, call),
         with_rehearsal_state(space, |it, _| it.run.groups.config.rules),
     );
-    let sequence = &sequence_with_digest(rules, sequence, inner.scope.database, inner.args)[..];
+    let sequence = &sequence_with_digest(*rules, sequence, inner.scope.database, inner.args)[..];
     let remembered = with_rehearsal_state(space, |RehearsalState { run, .. }, _| -> Response {
         let queries =
             [(run.groups.slot_of(key), encode_query(&[QUERY_CACHED_REPLY, key, token, sequence]))];

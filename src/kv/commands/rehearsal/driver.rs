@@ -8,7 +8,7 @@ use std::rc::Rc;
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::LONG_KEY_MAX;
 use sunstar_base::signal::transaction_discarded;
-use sunstar_base::{Micros, Rules, Slot, sources};
+use sunstar_base::{Micros, ReplayRules, Slot, sources};
 use sunstar_meter as meter;
 use sunstar_meter::{Task, TimeSliceResult};
 use sunstar_txn::envelope::Envelope;
@@ -235,7 +235,7 @@ impl RunInput<'_> {
         meter::begin_call(u64::MAX);
         let fetched = self.fetch_known_keys(&mut run);
         let (mut copies, free_bytes) =
-            (empty_state(Rules::NEWEST, run.groups.timestamp_ms()), run.free_memory_bytes());
+            (empty_state(ReplayRules::NEWEST, run.groups.timestamp_ms()), run.free_memory_bytes());
         copies.assumed_data_size_and_growth.0 = free_bytes as u64;
         let limits = run.groups.strictest_call_limits;
         let mut space = new_scratch_keyspace(&mut copies, dispatch, free_bytes);

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
@@ -59,7 +59,7 @@ impl KeyScanState {
             return self.scan(run, caller, args, reply);
         }
         if !args.command.is_read() {
-            run.scratch_keyspace(&mut empty_state(Rules::NEWEST, 0), database)
+            run.scratch_keyspace(&mut empty_state(ReplayRules::NEWEST, 0), database)
                 .dispatch(call, reply)?;
         }
         let request =

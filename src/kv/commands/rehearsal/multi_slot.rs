@@ -11,7 +11,7 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::scope::{Scope, database_of};
-use sunstar_base::{Rules, Slot};
+use sunstar_base::{ReplayRules, Slot};
 use sunstar_commands::{Command, Id};
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::slots::LogEntryContext;
@@ -53,7 +53,7 @@ pub(super) fn run_multi_slot(
     reply: &mut Reply,
 ) -> Outcome {
     let (database, (sources, targets)) = (caller.scope.database, args.read_and_written_keys());
-    let state = empty_state(Rules::NEWEST, run.groups.timestamp_ms());
+    let state = empty_state(ReplayRules::NEWEST, run.groups.timestamp_ms());
     let mut workspace =
         MultiSlotExecutor { run, state, database, is_in_script: caller.is_in_script };
     let has_one_slot = sources.iter().all(|key| Slot::of_key(key) == Slot::of_key(sources[0]));

@@ -10,7 +10,7 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
-use sunstar_base::{Rules, Slot};
+use sunstar_base::{ReplayRules, Slot};
 use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::collection::ValueFormat;
@@ -97,7 +97,7 @@ struct KeyInfo {
 
 /// Creates an empty temporary keyspace at time `now_ms`. If its values will be sent to a group without re-encoding,
 /// `rules` must be those of that group's cluster version.
-pub(super) fn empty_state(rules: Rules, now_ms: u64) -> State {
+pub(super) fn empty_state(rules: ReplayRules, now_ms: u64) -> State {
     State::new_scratch(LogEntryContext { rules, now_ms, ..LogEntryContext::default() })
 }
 

@@ -1,7 +1,7 @@
 //! Implements `redis.call`: which commands a script may run, and what each adds to its instruction count.
 //!
 //! From cluster version 4 on, commands count their own instructions, so nothing is added here. Older versions add an
-//! estimate (`legacy`).
+//! estimate (`replay`).
 
 use std::mem;
 
@@ -16,7 +16,7 @@ use sunstar_commands::{Command, Flags, Id};
 use sunstar_lua::ScriptLimitIncrease;
 
 use super::credit::ScriptCredit;
-use super::legacy::{self, BYTES_PER_INSTRUCTION, COMMAND_COST};
+use super::replay::{self, BYTES_PER_INSTRUCTION, COMMAND_COST};
 use crate::calls::failure::{Failure, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, atomicity};
 
@@ -148,11 +148,11 @@ impl ScriptHost<'_, '_> {
                 return Err(Failure::ValueTooLarge);
             }
         } else {
-            legacy::check_argument_sizes(args, bytes)?;
+            replay::check_argument_sizes(args, bytes)?;
         }
         if !self.space.rules().meters_calls() {
             *work += bytes as u64 / BYTES_PER_INSTRUCTION
-                + legacy::estimate_command_cost(self.space, args);
+                + replay::estimate_command_cost(self.space, args);
         }
         if let Some(keys) = &mut self.space.read_keys
             && args.command.has(Flags::READONLY)

@@ -6,8 +6,8 @@ pub(super) mod builtins;
 pub(super) mod by_hash;
 mod credit;
 mod host;
-mod legacy;
 pub(super) mod registry;
+mod replay;
 
 use sunstar_base::signal::Signal;
 use sunstar_commands::grants::Grants;

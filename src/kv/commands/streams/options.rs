@@ -1,6 +1,6 @@
 //! The options of the commands that remove entries.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
 
@@ -51,7 +51,7 @@ impl DeletePolicy {
 
 impl AddTrimOptions {
     /// Parses the options, and also returns the arguments after the ID.
-    pub(super) fn parse(args: Args<'_>, rules: Rules) -> Outcome<(Self, &[&[u8]])> {
+    pub(super) fn parse(args: Args<'_>, rules: ReplayRules) -> Outcome<(Self, &[&[u8]])> {
         let (mut options, mut rest, adds) =
             (Self::default(), &args.all[2..], args.id() == Id::XADD);
         while options.id.is_none()

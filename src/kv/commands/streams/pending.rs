@@ -1,6 +1,6 @@
 //! The `XPENDING` command.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::decimal::Decimal;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
@@ -52,7 +52,7 @@ pub(super) fn xpending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
 fn write_summary(
     stream: &Collection<'_>,
     group: &StreamGroup,
-    rules: Rules,
+    rules: ReplayRules,
     reply: &mut Reply,
 ) -> Outcome {
     reply.array(4);

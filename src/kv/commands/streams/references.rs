@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, LagCounters, StreamGroup};
@@ -39,7 +39,7 @@ impl GroupReferences {
         stream: &mut Collection<'_>,
         end: usize,
         count: usize,
-        rules: Rules,
+        rules: ReplayRules,
     ) -> Outcome<Vec<StreamId>> {
         let read =
             self.referencing_groups.iter().map(|it| it.last_id).min().unwrap_or(StreamId::MAX);

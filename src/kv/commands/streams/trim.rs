@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, EntryFields, StreamHeader};
 
@@ -49,7 +49,7 @@ pub(super) fn xtrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 pub(super) fn trim_stream(
     stream: &mut Collection<'_>,
     options: &AddTrimOptions,
-    rules: Rules,
+    rules: ReplayRules,
 ) -> Outcome<usize> {
     let Some(keep) = options.threshold else { return Ok(0) };
     let all = stream.entry_ranks();

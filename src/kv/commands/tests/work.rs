@@ -22,7 +22,7 @@ fn long_values_are_charged_although_no_argument_or_reply_has_them() {
         ] {
             host.send(command);
             let is_charged = sunstar_meter::used() >= DIGIT_COUNT as u64 / 16;
-            let expected = version.rules().meters_all_bytes();
+            let expected = version.replay_rules().meters_all_bytes();
             assert_eq!(is_charged, expected, "{command} in version {version}");
         }
     }

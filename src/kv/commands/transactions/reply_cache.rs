@@ -1,8 +1,8 @@
 //! What a slot remembers of one session of `ONCE`: which commands it has executed, and their replies.
 
-use sunstar_base::Rules;
 use sunstar_base::signal::SEQUENCE_FORGOTTEN;
 use sunstar_base::sources::Name;
+use sunstar_base::{ReplayRules, Rules};
 use sunstar_commands::{Command, Id};
 use sunstar_store::encoding::{Reader, UnexpectedEnd, content_hash};
 use sunstar_txn::envelope::Envelope;
@@ -73,7 +73,7 @@ impl SessionReplyCache {
     }
 
     /// Caches a reply, evicting the lowest sequence numbers to stay within the limits.
-    pub(super) fn insert(&mut self, rules: Rules, mut id: CommandId, reply: &[u8]) {
+    pub(super) fn insert(&mut self, rules: ReplayRules, mut id: CommandId, reply: &[u8]) {
         id.digest = id.digest.filter(|_| rules.identifies_repeats());
         id.user = id.digest.and(id.user);
         let at = self.replies.partition_point(|it| it.0.sequence < id.sequence);
@@ -209,7 +209,7 @@ fn script_name(source: &[u8]) -> Name {
 }
 
 /// Returns whether untrusted bytes are a valid `ONCE` record.
-pub(crate) fn is_valid_reply_cache(rules: Rules, bytes: &[u8]) -> bool {
+pub(crate) fn is_valid_reply_cache(rules: ReplayRules, bytes: &[u8]) -> bool {
     SessionReplyCache::decode(bytes).is_ok_and(|record| {
         rules.identifies_repeats() || record.replies.iter().all(|it| it.0.digest.is_none())
     })
@@ -228,15 +228,15 @@ mod tests {
         };
         for sequence in (1..=200).filter(|at| *at != 75).chain([50, 75]) {
             if sequence > record.sequence_floor {
-                record.insert(Rules::NEWEST, id(sequence), b":1\r\n");
+                record.insert(ReplayRules::NEWEST, id(sequence), b":1\r\n");
             }
         }
         assert_eq!((record.replies.len(), record.sequence_floor), (CACHED_REPLIES_MAX, 72));
         // Number 75 came late but was above `sequence_floor`, so its reply replaced the cached one with the lowest number.
         assert!(record.replies.iter().all(|(id, _)| id.sequence > record.sequence_floor));
         assert_eq!(SessionReplyCache::decode(&record.encode()), Ok(record.clone()));
-        assert!(!is_valid_reply_cache(Rules::default(), &record.encode()));
-        record.insert(Rules::NEWEST, id(300), &vec![b'x'; CACHED_REPLY_BYTES_MAX]);
+        assert!(!is_valid_reply_cache(ReplayRules::default(), &record.encode()));
+        record.insert(ReplayRules::NEWEST, id(300), &vec![b'x'; CACHED_REPLY_BYTES_MAX]);
         assert_eq!((record.replies.len(), record.sequence_floor), (1, 200));
     }
 }

@@ -48,7 +48,6 @@ struct World {
     seed: u64,
     rng: Rng,
     storage: Storage,
-    cluster_version: ClusterVersion,
     has_faults: bool,
     now_ms: u64,
     catalogue: BackupCatalogue,
@@ -96,8 +95,8 @@ impl ModelBackupState {
 }
 
 impl World {
-    fn new(seed: u64, storage: Storage, cluster_version: ClusterVersion) -> Self {
-        Self { seed, rng: Rng::with_seed(seed), storage, cluster_version, ..Self::default() }
+    fn new(seed: u64, storage: Storage) -> Self {
+        Self { seed, rng: Rng::with_seed(seed), storage, ..Self::default() }
     }
 
     fn set_schedule(&mut self, place: &str, keep: u32, keep_s: u32) {
@@ -109,12 +108,9 @@ impl World {
         self.apply(&CatalogueChange::Schedule(Some(schedule)));
     }
 
-    /// Applies `change` with the checks of both the shard master's leader and its replicas.
     fn apply(&mut self, change: &CatalogueChange) {
         self.now_ms += 1;
-        if self.cluster_version.rules().guards_backups() || self.catalogue.accepts_change(change) {
-            self.catalogue.apply(change, self.now_ms, self.cluster_version);
-        }
+        self.catalogue.apply(change, self.now_ms, ClusterVersion::NEWEST);
         for entry in &self.catalogue.backups {
             let run = self.backups.get_mut(&entry.location).expect("it was named");
             run.catalogued_at.get_or_insert((self.now_ms, self.schedule_number));
@@ -390,8 +386,7 @@ fn newest_intact_backup_survives_and_listed_ones_are_readable() {
     for seed in 0..240 {
         let storage = [Storage::S3Bucket, Storage::NetworkShare, Storage::LocalDisks]
             [usize::try_from(seed % 3).unwrap()];
-        let version = if seed % 2 == 0 { ClusterVersion::FIFTH } else { ClusterVersion::SIXTH };
-        let mut world = World::new(seed, storage, version);
+        let mut world = World::new(seed, storage);
         world.set_schedule("a", 1, 0);
         world.has_faults = true;
         (0..25).for_each(|_| world.run_random_node());
@@ -432,7 +427,7 @@ fn newest_intact_backup_survives_and_listed_ones_are_readable() {
 }
 
 fn world_with_backups(storage: Storage, keep: u32, backup_nodes: &[u64]) -> World {
-    let mut world = World::new(0, storage, ClusterVersion::NEWEST);
+    let mut world = World::new(0, storage);
     world.set_schedule("a", keep, 0);
     for &node in backup_nodes {
         world.run_node(NodeId(node), true).unwrap();

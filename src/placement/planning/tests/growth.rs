@@ -6,9 +6,9 @@ use super::*;
 const GIB: u64 = 1 << 30;
 
 /// Returns the view of leader `n1`, in which no group's members match the map yet.
-fn master_view(master: &Master, cluster_version: ClusterVersion) -> MasterView<'_> {
+fn master_view(master: &Master) -> MasterView<'_> {
     static NO_GROUPS: BTreeSet<GroupId> = BTreeSet::new();
-    MasterView { master, cluster_version, leader: NodeId(1), groups_matching_map: &NO_GROUPS }
+    MasterView { master, leader: NodeId(1), groups_matching_map: &NO_GROUPS }
 }
 
 impl World {
@@ -19,7 +19,7 @@ impl World {
             state.memory = size << 20;
         }
         world.set_policy(PolicyOverrides::for_new_cluster(true)).unwrap();
-        let view = master_view(&world.master, world.cluster_version);
+        let view = master_view(&world.master);
         let command = world.placement_supervisor.checked_layout_command(Time(0), view, Layout::New);
         world.apply(&command.unwrap()).unwrap();
         world
@@ -43,7 +43,7 @@ impl World {
     fn request(&mut self, request: &OperatorRequest) -> Result<(), SafetyViolation> {
         let command = loop {
             let (now, down) = (self.now(), &self.down_since.keys().copied().collect());
-            let view = master_view(&self.master, self.cluster_version);
+            let view = master_view(&self.master);
             match self.placement_supervisor.admit_request(now, view, down, request) {
                 OperatorRequestVerdict::Admitted(command) => break command,
                 OperatorRequestVerdict::Refused(violation) => return Err(violation),
@@ -178,14 +178,6 @@ fn a_node_that_is_nearly_full_is_relieved_at_the_first_report() {
 }
 
 #[test]
-fn before_version_6_keys_spread_one_step_at_a_time() {
-    let mut world = World::with_gathered_slots(&[1_900; 3], 0);
-    world.cluster_version = ClusterVersion::FIFTH;
-    world.add_node(4, 1_900, "").unwrap();
-    assert!(world.converge().len() > 2 && world.fullest_node_percent() <= 50);
-}
-
-#[test]
 fn a_small_node_moves_its_whole_replica_to_a_large_spare() {
     let world = World::converged_with_memory(&[4_096, 4_096, 1_900, 4_096]);
     assert_eq!((world.owner_count(), world.members(1)), (1, vec![1, 2, 4]));
@@ -237,23 +229,20 @@ fn a_node_that_is_too_small_gets_its_replica_once_that_fits() {
 
 #[test]
 fn an_oversized_change_is_rejected_unless_forced() {
-    for version in [ClusterVersion::FIFTH, ClusterVersion::SIXTH] {
-        let mut world = World::converged_with_memory(&[1_000; 5]);
-        world.drain_node(5).unwrap();
-        world.run(700);
-        world.cluster_version = version;
-        let violation = world.drain_node(4).unwrap_err().to_string();
-        assert!(violation.contains(" would hold 1024.0 MiB of its 1000.0 MiB"), "{violation}");
-        _ = world.submit(Command::Arrange(Layout::Pinned));
-        assert!(world.owner_count() > 1, "no group has room for all keys");
-        let result = world
-            .submit(Command::Undrain(NodeId(5)))
-            .and_then(|()| world.submit(set_replicas_command(5)));
-        assert!(matches!(result, Err(SafetyViolation::TooFull { .. })));
-        let request = plain_request(set_replicas_command(5), Time(0));
-        world.request(&OperatorRequest { is_forced: true, ..request }).unwrap();
-        assert_eq!(world.fullest_node_percent(), 102);
-    }
+    let mut world = World::converged_with_memory(&[1_000; 5]);
+    world.drain_node(5).unwrap();
+    world.run(700);
+    let violation = world.drain_node(4).unwrap_err().to_string();
+    assert!(violation.contains(" would hold 1024.0 MiB of its 1000.0 MiB"), "{violation}");
+    _ = world.submit(Command::Arrange(Layout::Pinned));
+    assert!(world.owner_count() > 1, "no group has room for all keys");
+    let result = world
+        .submit(Command::Undrain(NodeId(5)))
+        .and_then(|()| world.submit(set_replicas_command(5)));
+    assert!(matches!(result, Err(SafetyViolation::TooFull { .. })));
+    let request = plain_request(set_replicas_command(5), Time(0));
+    world.request(&OperatorRequest { is_forced: true, ..request }).unwrap();
+    assert_eq!(world.fullest_node_percent(), 102);
 }
 
 #[test]
@@ -492,7 +481,7 @@ fn a_loading_group_does_not_count_as_empty() {
     world.reports.values_mut().take(3).for_each(|state| state.partial = vec![GroupId(1)]);
     world.run(10);
     let request = plain_request(Command::Drain(NodeId(1)), Time(0));
-    let view = master_view(&world.master, world.cluster_version);
+    let view = master_view(&world.master);
     let now = world.now();
     let verdict = world.placement_supervisor.admit_request(now, view, &BTreeSet::new(), &request);
     assert_eq!(verdict, OperatorRequestVerdict::Deferred);

@@ -73,9 +73,6 @@ pub(crate) struct ReplicaMemoryState {
     pub eviction: GroupEvictionState,
     /// The state machine's peak size in bytes. Shrinking far below it triggers a snapshot, which resets the peak.
     pub peak_bytes: u64,
-    /// Whether the log entries found at startup carry memory limits. The state machine's cluster version cannot show
-    /// that until the upgrade entry has been replayed.
-    pub log_has_allowances: bool,
     /// The replica's entry in `CoreMemory::recheck_timers`.
     pub recheck_at: Option<Time>,
 }

@@ -15,8 +15,7 @@ pub(crate) struct MemoryReserver {
     pub term: Term,
     /// This node, if it is the group's only leader. Each allowance names it, for the sake of its blocked clients.
     pub proposer: Option<NodeId>,
-    /// Identifies, by its log index, the Raft configuration whose members were asked to reserve memory. `None` if only
-    /// this node reserves memory, which is the case while log entries carry no memory limit.
+    /// The log index of the membership whose members are asked to reserve memory; `None` until they are asked.
     pub raft_config_index: Option<Index>,
     pub offers: MemberMemoryOffers,
     /// The last memory request, and the times at which it was first and last sent.
@@ -39,8 +38,6 @@ pub(crate) struct MemoryReserver {
     /// Set if a command has recently been aborted for exceeding `maxmemory`.
     pub maxmemory_hit: Option<MaxmemoryHit>,
     pub slot_move_wait: Option<SlotMoveWait>,
-    /// Whether new log entries keep pipelines' key locks from expiring while commands wait for slots to move away.
-    pub renews_pipeline_key_locks: bool,
     /// The encoded `allowance`. Each new log entry carries it, to cap the state machine's size when it is applied.
     pub allowance_frame: AlignedBuf,
     /// While the state and queued commands total fewer bytes, the reserved memory needs no check. 0 forces a check.
@@ -206,7 +203,7 @@ impl MemoryReserver {
         self.memory_refusal.is_some_and(|it| !it.awaits_eviction) && !self.awaits_slot_moves
     }
 
-    /// Encodes the frame that says how large a log entry may make the group's state. Empty in older cluster versions.
+    /// Encodes the frame that says how large a log entry may make the group's state. Empty until the members are asked.
     pub(crate) fn encode_limit(
         &self,
         bytes_max: u64,
@@ -215,8 +212,7 @@ impl MemoryReserver {
     ) -> Vec<u8> {
         let mut frame = Vec::new();
         if self.raft_config_index.is_some() {
-            let renews_locks =
-                self.renews_pipeline_key_locks && self.last_oom_deferral_at().is_some();
+            let renews_locks = self.last_oom_deferral_at().is_some();
             let excess = match (is_final, renews_locks) {
                 (true, _) => OnMemoryFull::Reject,
                 (false, true) => OnMemoryFull::DeferAndRenewLocks,

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use sunstar_base::{Micros, Rules, Slot, SlotSet, Time, WallTime};
+use sunstar_base::{Micros, Slot, SlotSet, Time, WallTime};
 use sunstar_kv::KeyCopyCache;
 
 use super::home::DistantNodes;
@@ -36,12 +36,6 @@ pub(crate) struct TxnContext {
     /// The start time of this core's youngest transaction, in microseconds.
     newest_txn_start_us: Cell<u64>,
     cross_group_totals: Cell<CrossGroupTotals>,
-    /// Whether a group has answered a multi-slot (`ACROSS`) call, which proves that the cluster version supports them.
-    pub(crate) supports_multi_slot: Cell<bool>,
-    /// The rules under which the gateway runs scripts on copies of their keys: those of the last cluster version seen
-    /// that supports this. The current version will not do, since in a new cluster it may fall back to 1 while a script
-    /// waits for its commit. The script would then stop halfway, at its first newer command.
-    pub(crate) rehearsal_rules: Cell<Rules>,
     pub(crate) script_killer: ScriptKiller,
     /// Cached copies of keys, on which the gateway runs cross-group scripts; `key_cache_memory` accounts for their memory.
     pub(crate) key_copy_cache: KeyCopyCache,
@@ -63,8 +57,6 @@ impl TxnContext {
             median_clock_ahead_us: Cell::default(),
             newest_txn_start_us: Cell::default(),
             cross_group_totals: Cell::default(),
-            supports_multi_slot: Cell::default(),
-            rehearsal_rules: Cell::new(Rules::NEWEST),
             script_killer: ScriptKiller::default(),
             key_copy_cache: KeyCopyCache::default(),
             key_cache_memory: RefCell::default(),

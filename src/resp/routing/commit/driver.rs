@@ -10,12 +10,10 @@ use sunstar_txn::rehearsal::{Cue, MessagesBySlot};
 use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
 
 use super::coordination::TxnContext;
-use super::size_probes::WriteSizeChecks;
 use crate::plan::{StepId, Steps};
 use crate::pool::MemoryCharge;
 use crate::protocol::{
-    BAD_REPLY, CallResult, ErrorClass, Failure, Refusal, Rope, SharedBytes,
-    UNANSWERED_WRITE_FAILURE,
+    BAD_REPLY, CallResult, Failure, Refusal, Rope, SharedBytes, UNANSWERED_WRITE_FAILURE,
 };
 
 /// A transaction across groups, from its first attempt until its last lock is released.
@@ -25,8 +23,6 @@ pub(crate) struct CommitDriver {
     pub(crate) coordinator: Coordinator<Rope, Failure>,
     /// The gateway's current execution of the transaction on copies of its keys, and the memory reserved for that.
     rehearsal: Option<(Rehearsal, MemoryCharge)>,
-    /// Extra reads that check that no write exceeds cluster version 4's limits. Set once whole slot ranges are locked.
-    size_checks: Option<WriteSizeChecks>,
     /// The total size of the responses that prepared slots have returned so far.
     reply_bytes: usize,
     /// The groups from which to choose the home slot, whose log decides the transaction; empty if any will do.
@@ -88,15 +84,13 @@ impl CommitDriver {
             rehearsal: &mut rehearsal,
         };
         let coordinator = Coordinator::begin(encoded_txn, (slots, home_slot), start, &mut host);
-        let (size_checks, unlocking_slots) = Default::default();
         Self {
             txn_context,
             coordinator,
             rehearsal,
-            size_checks,
             reply_bytes: 0,
             preferred_groups,
-            unlocking_slots,
+            unlocking_slots: Vec::new(),
         }
     }
 
@@ -113,12 +107,11 @@ impl CommitDriver {
             rehearsal: &mut None,
         };
         let coordinator = Coordinator::take_over(left, &mut host);
-        let (rehearsal, size_checks, preferred_groups, unlocking_slots) = Default::default();
+        let (rehearsal, preferred_groups, unlocking_slots) = Default::default();
         Self {
             txn_context,
             coordinator,
             rehearsal,
-            size_checks,
             reply_bytes: 0,
             preferred_groups,
             unlocking_slots,
@@ -140,13 +133,6 @@ impl CommitDriver {
         // gateway runs itself on copies of the keys: it keeps no responses, and counts its own memory.
         if is_receipt && self.rehearsal.is_none() {
             outcome = outcome.and_then(|it| steps.charge_reply_bytes(it, &mut self.reply_bytes));
-        }
-        if let Some(probes) = &mut self.size_checks {
-            outcome = outcome.and_then(|answer| probes.rewrite_response(slot, answer));
-        } else if !steps.rules.commits_without_limits()
-            && outcome.as_deref().ok().and_then(Answer::read) == Some(Answer::NeedsRuns)
-        {
-            self.size_checks = Some(WriteSizeChecks::default());
         }
         let Self { txn_context, preferred_groups, rehearsal, .. } = self;
         let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, rehearsal };
@@ -196,8 +182,6 @@ impl CommitDriver {
 fn failure_to_txn_error(failure: Failure) -> Cause<Failure> {
     if failure == UNANSWERED_WRITE_FAILURE {
         Cause::Uncertain(failure)
-    } else if failure.is_unknown_call() || failure.error_class() == ErrorClass::Malformed {
-        Cause::TooOld
     } else {
         Cause::Refused(failure)
     }
@@ -206,7 +190,6 @@ fn failure_to_txn_error(failure: Failure) -> Cause<Failure> {
 fn txn_error_to_failure(cause: Cause<Failure>) -> Failure {
     match cause {
         Cause::Refused(failure) | Cause::Uncertain(failure) => failure,
-        Cause::TooOld => Refusal::NoTxnSupport.into(),
         Cause::Unreadable => BAD_REPLY,
         Cause::Held => Refusal::LockTimeout.into(),
         Cause::Endless => Refusal::TooManyTxnRetries.into(),
@@ -262,7 +245,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn prepares_groups(&self) -> bool {
-        self.steps.rules.prepares_groups()
+        true
     }
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
@@ -273,7 +256,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
             slot_ranges: ranges.cloned(),
             string_bytes_max: bulk_len_max,
             call_bytes_max,
-            rules: self.txn_context.rehearsal_rules.get(),
+            rules: self.steps.rules.into(),
             cache: self.txn_context.key_copy_cache.clone(),
         };
         let rehearsal = Rehearsal::new(call.with_bytes(<[u8]>::to_vec), setting);
@@ -303,8 +286,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     fn receipts_max(&self) -> Option<usize> {
         // This limit is normally about 1 MiB. It is derived from `call_bytes_max` because the simulator lowers that, so
         // that small replies exercise the code for large ones.
-        let Steps { rules, call_bytes_max, .. } = *self.steps;
-        rules.has_rehearsals().then_some(call_bytes_max / 3)
+        Some(self.steps.call_bytes_max / 3)
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> MessagesBySlot {

@@ -102,7 +102,7 @@ impl TxnCommitBatcher {
         let may_pool = work.commit_method == Method::Drafted
             && work.home_slot.is_none()
             && !work.slots.iter().any(|&slot| cx.slot_seems_down(slot));
-        let groups = (may_pool && cx.rules.prepares_groups()).then(|| {
+        let groups = may_pool.then(|| {
             let mut groups: Vec<_> =
                 work.slots.iter().map(|&it| cx.topology.group_of(it)).collect();
             groups.sort_unstable();

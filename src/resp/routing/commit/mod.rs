@@ -7,7 +7,6 @@ mod home;
 mod merger;
 mod pool;
 mod script_killer;
-mod size_probes;
 
 pub(super) use batch::{BatchAdmission, KeyOrPipeline, TxnBatchHandle};
 pub(super) use coordination::TxnContext;

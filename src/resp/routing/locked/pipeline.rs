@@ -42,8 +42,6 @@ pub(super) struct Pipeline {
     lock_refusals: u8,
     /// After even queueing for locks has failed: how many more single-slot batches to send before locking again.
     lock_free_slot_runs_left: usize,
-    /// A group does not support optimistic reads yet, because it adopts a cluster version slightly after the gateway.
-    has_old_version_group: bool,
     /// For each pipelined command sent in the current round, what is needed to reply to its client.
     sent_commands: Vec<Pending>,
     /// The ID of the lock on the in-flight commands' keys and, for each command, which of the lock's groups runs it.
@@ -92,12 +90,9 @@ impl Pipeline {
         // Send the leading reads separately and lock-free, if they fill the send window or are numerous.
         let is_worth_round =
             reads == window.len() || reads >= WINDOW_MIN || self.lock_free_slot_runs_left > 0;
-        if self.has_old_version_group {
-            SendStrategy::OneSlot(first)
-        } else if reads > first && is_worth_round {
+        if reads > first && is_worth_round {
             SendStrategy::OptimisticReads(reads)
         } else if self.lock_free_slot_runs_left == 0
-            && cx.rules.has_locked_batches()
             && runs.nth(LOCK_FREE_SLOT_RUNS_MAX - 1).is_some()
         {
             SendStrategy::LockKeysFirst(window.len())
@@ -211,11 +206,6 @@ impl Pipeline {
         while let Some(read) = self.pending_reads.pop_front_if(|it| it.reply.is_some())
             && let Some(reply) = read.reply
         {
-            if reply.as_ref().is_err_and(Failure::is_unknown_call) {
-                self.has_old_version_group = true;
-                self.pending_reads.clear();
-                break;
-            }
             let mut is_old = true;
             let reply = reply.map(|bytes| match Answer::read(&bytes) {
                 Some(Answer::Stamped(changed, reply)) => {

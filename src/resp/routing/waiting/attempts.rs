@@ -140,8 +140,7 @@ impl Router {
     ) -> Verdict {
         let wait = cross_group_wait_mut(state);
         wait.phase = phase;
-        let started_at = wait.id_and_start_time.as_ref().map(|&(_, since)| since);
-        let waiting_since = started_at.filter(|_| cx.rules.has_watchers());
+        let waiting_since = wait.id_and_start_time.as_ref().map(|&(_, since)| since);
         let work = OwnedCommand { traits: work.traits | Traits::TRY, waiting_since, ..work };
         keep_waiting(self.admit_and_begin_command(cx, state, state.command().container(), work))
     }

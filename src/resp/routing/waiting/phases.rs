@@ -81,9 +81,7 @@ impl Router {
             (CheckingKeys | Executing { has_all_keys: true }, _) => {
                 self.start_watchers(cx, state, command)
             }
-            _ if wait.has_blocked && cx.rules.has_watchers() => {
-                self.start_watchers(cx, state, command)
-            }
+            _ if wait.has_blocked => self.start_watchers(cx, state, command),
             _ => self.begin_wait(cx, state, command),
         }
     }
@@ -130,7 +128,7 @@ impl Router {
             return Verdict::Wait;
         }
         if cross_group_wait_mut(state).id_and_start_time.is_none() {
-            cross_group_wait_mut(state).may_share_pops = Self::may_share_pops(cx, state, command);
+            cross_group_wait_mut(state).may_share_pops = Self::may_share_pops(state, command);
             let id = new_wait_id(cx, state);
             let rank = self.txn_context.next_start_time(cx.now, cx.wall_time());
             cross_group_wait_mut(state).id_and_start_time = Some((id, rank));

@@ -24,15 +24,8 @@ use crate::routing::state::Router;
 
 impl Router {
     /// Whether another blocked client's request may pop for this client too. Not so with `ONCE` or `CLIENT TRACKING`.
-    pub(super) fn may_share_pops(
-        cx: &Context,
-        state: &Connection,
-        command: &BlockingCommand<'_>,
-    ) -> bool {
-        cx.rules.serves_guests()
-            && command.exactly_once_args.is_none()
-            && !command.reads_streams()
-            && state.tracking.is_none()
+    pub(super) fn may_share_pops(state: &Connection, command: &BlockingCommand<'_>) -> bool {
+        command.exactly_once_args.is_none() && !command.reads_streams() && state.tracking.is_none()
     }
 
     /// Queues the blocked client on its key at `position`, so that a client ahead of it can pop for both at once.

@@ -39,7 +39,6 @@ pub(super) fn create_watchers(
     let has_failures = is_any_node_down(cx);
     let is_down = |key: &[u8]| has_failures && cx.topology.slot_seems_down(Slot::of_key(key));
     let usable = match command.keys.iter().position(|key| is_down(key)) {
-        _ if !cx.rules.has_watchers() => 0,
         _ if command.exactly_once_args.is_some_and(|[key, ..]| is_down(key)) => 0,
         Some(position) if command.is_pop() => position,
         Some(_) => 0,
@@ -63,10 +62,7 @@ pub(super) fn take_wakeup(
     wait: &mut CrossGroupWait,
     command: &BlockingCommand<'_>,
 ) -> Wakeup {
-    let is_final = |error: &Failure| {
-        matches!(error.error_class(), ErrorClass::NonRetryableErr | ErrorClass::Malformed)
-            && !error.is_unknown_call()
-    };
+    let is_final = |error: &Failure| error.error_class() == ErrorClass::NonRetryableErr;
     let (mut wakeup, mut ready, mut joinable) = (Wakeup::Nothing, None, None);
     for mut watcher in std::mem::take(&mut wait.key_watchers) {
         match watcher.outcome.take() {

@@ -34,7 +34,7 @@ use sunstar_cli::failure::Failure;
 use super::libraries::{Libraries, LibrarySync};
 use super::options::{DatabaseFilter, Options};
 use super::report::{ProgressPrinter, Report, unix_time_ms};
-use super::selection::{ImportAction, ImportFilter};
+use super::selection::ImportAction;
 use super::skipped::SkipOrigin;
 use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, KeyContent, KeyWrite, TargetCluster};
 pub use commands::parse_aof_commands;
@@ -52,12 +52,11 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     let layouts = open_sources(options)?;
     let mut target = TargetCluster::connect(options)?;
     target.check_empty(options, database_filter)?;
-    let selection = ImportFilter { database_filter, rules: target.rules()? };
     let (now, mut registry, mut sources) = (unix_time_ms(), LibrarySync::new(options), Vec::new());
     for (number, layout) in layouts.into_iter().enumerate() {
         let (source, mut libraries) =
             (FileSource::read(layout, now, report)?, Libraries::default());
-        source.for_each_action("checking", selection, &mut report.progress, |selected| {
+        source.for_each_action("checking", database_filter, &mut report.progress, |selected| {
             match selected {
                 ImportAction::Write(write) if has_expired(&write, now) => report.expired_keys += 1,
                 ImportAction::Write(write) => {
@@ -92,7 +91,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     }
     let expected = target.count_keys(database_filter).map(|before| before + report.imported_keys);
     for source in &sources {
-        source.for_each_action("importing", selection, &mut report.progress, |selected| {
+        source.for_each_action("importing", database_filter, &mut report.progress, |selected| {
             match selected {
                 ImportAction::Write(write) if !has_expired(&write, now) => target.push(write),
                 _ => Ok(()),
@@ -105,7 +104,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
         .zip(target.count_keys(database_filter))
         .is_none_or(|(expected, found)| found < expected)
     {
-        check_nothing_evicted(&sources, selection, &mut target, &mut report.progress)?;
+        check_nothing_evicted(&sources, database_filter, &mut target, &mut report.progress)?;
     }
     Ok(())
 }
@@ -113,13 +112,13 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
 /// Checks that every unexpired key exists, because a target at `maxmemory` accepts writes by evicting other keys.
 fn check_nothing_evicted(
     sources: &[FileSource],
-    selection: ImportFilter,
+    database_filter: DatabaseFilter,
     target: &mut TargetCluster,
     progress: &mut ProgressPrinter,
 ) -> Result<(), Failure> {
     let (mut keys, mut bytes, mut absent) = (Vec::new(), 0, 0);
     for source in sources {
-        source.for_each_action("comparing", selection, progress, |selected| {
+        source.for_each_action("comparing", database_filter, progress, |selected| {
             let ImportAction::Write(write) = selected else { return Ok(()) };
             let may_be_gone = match &write.content {
                 KeyContent::Deleted => true,
@@ -185,7 +184,7 @@ impl FileSource {
     fn for_each_action(
         &self,
         activity: &str,
-        selection: ImportFilter,
+        database_filter: DatabaseFilter,
         progress: &mut ProgressPrinter,
         mut visit: impl FnMut(ImportAction) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
@@ -195,7 +194,7 @@ impl FileSource {
                     Some(replay) => replay.keep_if_not_replayed(item),
                     None => Some(item),
                 };
-                item.map_or(Ok(()), |item| visit(selection.action_for_item(item)?))
+                item.map_or(Ok(()), |item| visit(database_filter.action_for_item(item)?))
             })?;
             if info.commands_offset.is_some() && !part.may_have_commands() {
                 return Err(part.error(source_files::UNEXPECTED_COMMANDS_ERROR));
@@ -204,6 +203,8 @@ impl FileSource {
                 return Err(part.error(source_files::INCOMPLETE_LOG_ERROR));
             }
         }
-        self.aof_replay.as_ref().map_or(Ok(()), |replay| replay.for_each_key(selection, visit))
+        self.aof_replay
+            .as_ref()
+            .map_or(Ok(()), |replay| replay.for_each_key(database_filter, visit))
     }
 }

@@ -8,9 +8,9 @@ use std::hash::BuildHasher;
 
 use sunstar_base::call::call_of;
 use sunstar_base::collections::Set;
+use sunstar_base::decimal;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::database_of;
-use sunstar_base::{ClusterVersion, decimal};
 use sunstar_cli::failure::Failure;
 use sunstar_commands::Id;
 use sunstar_rdb::{Item, Record, Value};
@@ -20,7 +20,7 @@ use super::replay_machine::{ReplayError, ReplayMachine};
 use super::translation::{self, KeyAccess};
 use crate::libraries::Libraries;
 use crate::options::DatabaseFilter;
-use crate::selection::{ImportAction, ImportFilter};
+use crate::selection::{ImportAction, action_for_key};
 use crate::skipped::{SkipLog, SkipOrigin, SkipReason, SkippedItem};
 use crate::target::{KeyContent, KeyWrite};
 
@@ -77,7 +77,7 @@ impl AofReplay {
                 if let Some(database) = ALL_DATABASES.find(database)
                     && self.is_key_replayed(&key) =>
             {
-                match IMPORT_ALL.action_for_key(database, key, value, expiry_ms) {
+                match action_for_key(database, key, value, expiry_ms) {
                     Ok(write) => self.store_key(&write, skipped)?,
                     Err(skip) => self.set_skip_marker(database, skip, expiry_ms, skipped)?,
                 }
@@ -155,7 +155,7 @@ impl AofReplay {
     /// Calls `visit` with the action (write or skip) that `selection` chooses for each key left by the AOF replay.
     pub(super) fn for_each_key(
         &self,
-        selection: ImportFilter,
+        selection: DatabaseFilter,
         mut visit: impl FnMut(ImportAction) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         self.machine.for_each_key(|record| {
@@ -306,10 +306,7 @@ impl AofReplay {
     }
 }
 
-const ALL_DATABASES: DatabaseFilter = DatabaseFilter(None);
-/// A filter that accepts all data that the local state machine can hold. The target cluster may support less.
-pub(super) const IMPORT_ALL: ImportFilter =
-    ImportFilter { database_filter: ALL_DATABASES, rules: ClusterVersion::NEWEST.rules() };
+pub(super) const ALL_DATABASES: DatabaseFilter = DatabaseFilter(None);
 
 /// Whether a command ignores the key's value, so that it can be replayed even if the value cannot be imported.
 const fn is_value_agnostic_command(id: Id) -> bool {
@@ -319,7 +316,7 @@ const fn is_value_agnostic_command(id: Id) -> bool {
 
 fn skip_reason(command: &[u8], refusal: ReplayError) -> SkipReason {
     match refusal {
-        ReplayError::TooLarge => SkipReason::ValueTooLarge(IMPORT_ALL.value_bytes_max()),
+        ReplayError::TooLarge => SkipReason::ValueTooLarge,
         ReplayError::CommandFailed(error) => {
             SkipReason::ReplayFailed(format!("{} ({error})", command.escape_ascii()))
         }

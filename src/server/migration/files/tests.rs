@@ -7,7 +7,7 @@ use sunstar_rdb::{Collection, Item, Record, Type, TypeName, Value};
 
 use super::commands::{Argv, parse_aof_commands};
 use super::manifest::parse_manifest_entries;
-use super::replay::{AofReplay, IMPORT_ALL};
+use super::replay::{ALL_DATABASES, AofReplay};
 use super::translation::translate_command;
 use crate::selection::ImportAction;
 use crate::skipped::SkipLog;
@@ -36,13 +36,13 @@ fn replay_log(base: &[Item], log: &str) -> String {
     }
     log.split("; ").for_each(|line| replay.run_command(split_words(line), &mut skipped).unwrap());
     let untouched = base.iter().filter_map(|item| replay.keep_if_not_replayed(item.clone()));
-    let selected = untouched.map(|item| IMPORT_ALL.action_for_item(item).unwrap());
+    let selected = untouched.map(|item| ALL_DATABASES.action_for_item(item).unwrap());
     let mut found: Vec<_> = selected.map(describe_action).collect();
     let keep = |selected| {
         found.push(describe_action(selected));
         Ok(())
     };
-    replay.for_each_key(IMPORT_ALL, keep).unwrap();
+    replay.for_each_key(ALL_DATABASES, keep).unwrap();
     found.sort();
     found.extend(skipped.to_string().lines().map(str::to_owned));
     found.join("; ")

@@ -26,8 +26,9 @@ use super::key_positions::KeyPositionCache;
 use super::replication::{ReplicationLink, StreamPosition, read_items, tmpdir_error};
 use super::topology::{Role, Shard, Topology, info_field};
 use crate::libraries::Libraries;
+use crate::options::DatabaseFilter;
 use crate::options::Options;
-use crate::selection::{ImportAction, ImportFilter};
+use crate::selection::{ImportAction, action_for_key, key_skip_reason};
 use crate::skipped::{SkipOrigin, SkipReason, SkippedItem};
 use crate::target::{KeyContent, KeyWrite, TargetCluster};
 
@@ -46,7 +47,7 @@ const FULL_SYNCS_MAX: u32 = 3;
 
 pub(super) struct ImportJob {
     pub(super) options: Options,
-    pub(super) filter: ImportFilter,
+    pub(super) databases: DatabaseFilter,
     pub(super) topology: Topology,
     /// Set by `--once` or SIGUSR1: finish without waiting for the source to reject writes.
     pub(super) finish_requested: Arc<AtomicBool>,
@@ -167,7 +168,7 @@ impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between attempts to connect")]
     fn replicate_with_retries(&mut self) -> LiveResult<()> {
         let (mut changes, mut last_cause) =
-            (PendingChanges::new(self.import_job.filter.database_filter), String::new());
+            (PendingChanges::new(self.import_job.databases), String::new());
         loop {
             let cause = match self.replicate(&mut changes) {
                 Err(LiveError::Transient(cause) | LiveError::PrimaryLost(cause))
@@ -209,7 +210,7 @@ impl Follower<'_> {
             return Err(source_replaced_error());
         }
         if link.is_full_resync {
-            *changes = PendingChanges::new(self.import_job.filter.database_filter);
+            *changes = PendingChanges::new(self.import_job.databases);
             self.copy_snapshot(&mut link)?;
             changes.current_db = link.initial_database;
         }
@@ -233,7 +234,7 @@ impl Follower<'_> {
             let sizes = info_field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
             sizes.split(',').next()?.parse::<u64>().ok()
         };
-        let databases = self.import_job.filter.database_filter;
+        let databases = self.import_job.databases;
         self.status.keys_expected =
             databases.databases().filter_map(keys_in).fold(0, u64::saturating_add);
         if !self.import_job.may_write.load(Ordering::Relaxed) {
@@ -295,16 +296,14 @@ impl Follower<'_> {
             (None, 0, Libraries::default());
         self.send_event(FollowerEvent::SnapshotStarted);
         if self.import_job.may_write.load(Ordering::Relaxed) {
-            self.target
-                .clear(&self.shard.slots, self.import_job.filter.database_filter.databases())?;
+            self.target.clear(&self.shard.slots, self.import_job.databases.databases())?;
             link.read_snapshot(io::sink(), |item| {
                 self.handle_snapshot_item(item, CheckOrWriteMode::CheckAndWrite)
             })?;
             self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
         } else {
             let snapshot = self.spool_and_validate(link)?;
-            self.target
-                .clear(&self.shard.slots, self.import_job.filter.database_filter.databases())?;
+            self.target.clear(&self.shard.slots, self.import_job.databases.databases())?;
             self.status.keys = 0;
             read_items(snapshot, |item| {
                 self.send_keepalive(link);
@@ -357,7 +356,7 @@ impl Follower<'_> {
             self.progress_reported_at = self.idle_since;
             self.enter_phase(pass.phase());
         }
-        let skip = match self.import_job.filter.action_for_item(item)? {
+        let skip = match self.import_job.databases.action_for_item(item)? {
             ImportAction::Write(write) if self.owns_key(&write.key) => {
                 self.status.keys += 1;
                 return if pass == CheckOrWriteMode::Checking {
@@ -476,7 +475,7 @@ impl Follower<'_> {
         }
         let mut unknown = BTreeMap::<_, Vec<_>>::new();
         for (&(database, ref key), state) in &changes.key_states {
-            match (self.import_job.filter.key_skip_reason(key), state) {
+            match (key_skip_reason(key), state) {
                 (Some(_), Some(KeyState::Absent)) => {}
                 (Some(reason), _) => {
                     changes.skipped_items.push(SkippedItem { reason, name: key.clone() });
@@ -500,14 +499,11 @@ impl Follower<'_> {
     /// Writes a key's new state. An unimportable key is deleted, or the target would keep its old value.
     fn write_key(&mut self, database: u8, key: &[u8], state: KeyState) -> LiveResult<()> {
         if let KeyState::Present { value, expiry_ms } = state {
-            match self.import_job.filter.action_for_key(database, key.to_vec(), value, expiry_ms) {
+            match action_for_key(database, key.to_vec(), value, expiry_ms) {
                 Ok(write) => return Ok(self.target.push(write)?),
                 Err(skip) => self
                     .send_event(FollowerEvent::ItemSkipped(skip, SkipOrigin::WriteAfterSnapshot)),
             }
-        }
-        if database != 0 && !self.import_job.filter.rules.has_collections() {
-            return Ok(());
         }
         let deletion =
             KeyWrite { database, key: key.to_vec(), content: KeyContent::Deleted, expiry_ms: None };

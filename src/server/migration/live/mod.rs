@@ -45,7 +45,6 @@ use sunstar_cli::failure::Failure;
 use super::libraries::LibrarySync;
 use super::options::Options;
 use super::report::Report;
-use super::selection::ImportFilter;
 use super::target::TargetCluster;
 use cutover::PhaseOnceCaughtUp::{Finished, Following, SourceWritesBlocked};
 use cutover::{MIN_REPLICAS_TO_BLOCK_WRITES, manual_cutover_hint};
@@ -66,14 +65,19 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
     let topology = Topology::discover(&seed).map_err(|error| error.into_failure(&seed))?;
     let mut target = TargetCluster::connect(options)?;
     target.check_empty(options, database_filter)?;
-    let filter = ImportFilter { database_filter, rules: target.rules()? };
     let finish_requested = Arc::new(AtomicBool::new(options.once));
     signal_hook::flag::register(SIGUSR1, Arc::clone(&finish_requested))
         .map_err(Failure::general)?;
     let (may_write, should_stop) = ((options.dry_run || !options.flush).into(), false.into());
     let options = options.clone();
-    let job =
-        Arc::new(ImportJob { options, filter, topology, finish_requested, may_write, should_stop });
+    let job = Arc::new(ImportJob {
+        options,
+        databases: database_filter,
+        topology,
+        finish_requested,
+        may_write,
+        should_stop,
+    });
     let (sender, events) = sync_channel(EVENT_QUEUE_CAPACITY);
     for number in 0..job.topology.shards.len() {
         let (job, sender) = (Arc::clone(&job), sender.clone());

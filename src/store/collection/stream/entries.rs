@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
@@ -155,7 +155,7 @@ impl Collection<'_> {
     }
 
     /// Appends an entry. `strings` alternates field names and values. The caller must update the header.
-    pub fn add_entry(&mut self, id: StreamId, strings: &[&[u8]], rules: Rules) {
+    pub fn add_entry(&mut self, id: StreamId, strings: &[&[u8]], rules: ReplayRules) {
         // Keep packing an already packed stream even before cluster version 6: it may come from an upgraded group.
         let is_wanted = rules.packs_streams() || self.last_entry_is_packed();
         let Some(short) = PackedEntryId::from_id(id).filter(|_| is_wanted) else {
@@ -194,7 +194,7 @@ impl Collection<'_> {
     }
 
     /// Removes the stream entries at these positions. The caller must update the stream's header.
-    pub fn remove_entries(&mut self, ranks: Range<usize>, rules: Rules) {
+    pub fn remove_entries(&mut self, ranks: Range<usize>, rules: ReplayRules) {
         match ranks.len() {
             0 => return,
             // Avoid `remove_range`: it may copy the rest of the stream, including its consumer groups' pending lists.

@@ -3,7 +3,7 @@
 //! Both are looked up by name, but other records refer to them by number. So a name is stored once or twice, however
 //! many entries are pending.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_rdb::StreamId;
 
 use super::records::{
@@ -85,7 +85,7 @@ impl Collection<'_> {
         &mut self,
         name: &[u8],
         (last_id, entries_read): (StreamId, Option<u64>),
-        rules: Rules,
+        rules: ReplayRules,
     ) -> StreamGroup {
         use PendingTableLayout::{NoTimeIndex, WithAgeSummary};
         let number = group_number_of(self.at(self.len() - 1)).saturating_add(1);

@@ -1,6 +1,6 @@
 //! Converts a stream's counters and consumer groups to and from Redis' RDB representation.
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_rdb::{self as rdb, ConsumerGroup, PendingEntry, StreamId, StreamState};
 
 use super::entries::StreamHeader;
@@ -42,7 +42,7 @@ impl Collection<'_> {
     pub(crate) fn restore_stream_state<E>(
         &mut self,
         state: &StreamState,
-        rules: Rules,
+        rules: ReplayRules,
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<(), E> {
         let (max_deleted_id, removed_count) = (state.max_deleted_id, state.removed_count);
@@ -57,7 +57,7 @@ impl Collection<'_> {
         })
     }
 
-    fn import_group(&mut self, source: &ConsumerGroup, rules: Rules) {
+    fn import_group(&mut self, source: &ConsumerGroup, rules: ReplayRules) {
         let mut group = self.add_group(&source.name, (source.last_id, source.entries_read), rules);
         let mut owners = Vec::new();
         for &rdb::Consumer { ref name, seen_ms, active_ms } in &source.consumers {

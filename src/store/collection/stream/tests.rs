@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use sunstar_base::{ClusterVersion, Rules};
+use sunstar_base::{ClusterVersion, ReplayRules};
 use sunstar_rdb::StreamId;
 
 use super::PendingUpdate::{Keep, Remove, SetDelivery};
@@ -15,10 +15,10 @@ use super::{ConsumerId, Delivery, PendingUpdate, StreamGroup, StreamHeader};
 use crate::collection::{Collection, Kind, SavedItemKeys, UndoLog, ValueDiffCursor, ValueFormat};
 use crate::tree::Item;
 
-const V5_RULES: Rules = ClusterVersion::FIFTH.rules();
-const V6_RULES: Rules = ClusterVersion::SIXTH.rules();
+const V5_RULES: ReplayRules = ClusterVersion::FIFTH.replay_rules();
+const V6_RULES: ReplayRules = ClusterVersion::SIXTH.replay_rules();
 
-fn stream_with_group(rules: Rules) -> (Collection<'static>, StreamGroup) {
+fn stream_with_group(rules: ReplayRules) -> (Collection<'static>, StreamGroup) {
     let mut stream = Collection::new(Kind::Stream);
     stream.set_stream_header(StreamHeader::default());
     let group = stream.add_group(b"g", (StreamId(1), None), rules);

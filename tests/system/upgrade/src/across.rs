@@ -10,9 +10,6 @@ use std::ops::RangeInclusive;
 use sunstar_testbed::resp::{Connection, Reply};
 use sunstar_testbed::{Progress, wait_for, work_during};
 
-/// The cluster version that brought transactions across groups.
-pub(crate) const VERSION_MIN: u8 = 4;
-
 /// Hash tags in each third of the slots, with even and odd numbers. The clients share them, and meet each other's holds.
 const TAGS: [&str; 4] = ["a", "b", "c", "d"];
 

@@ -14,15 +14,14 @@ pub(crate) struct Load {
     program: PathBuf,
     targets: String,
     report: PathBuf,
-    /// Where Redis clients connect, if there are any.
-    gateways: Option<Vec<SocketAddr>>,
+    /// Where Redis clients connect.
+    gateways: Vec<SocketAddr>,
 }
 
 impl Load {
-    pub(crate) fn new(program: &Path, cluster: &Cluster, version: u8) -> Self {
+    pub(crate) fn new(program: &Path, cluster: &Cluster) -> Self {
         let report = cluster.directory().join("load.json");
-        let gateways = (version >= across::VERSION_MIN)
-            .then(|| cluster.configs().filter_map(|it| it.resp).collect());
+        let gateways = cluster.configs().filter_map(|it| it.resp).collect();
         Self { program: program.to_owned(), targets: cluster.targets().join(","), report, gateways }
     }
 
@@ -35,9 +34,9 @@ impl Load {
                 self.run();
             }
         };
-        work_during(1, repeat, |_| match &self.gateways {
-            Some(nodes) => sleepers::during(nodes, phase, || across::during(nodes, phase, work)),
-            None => work(),
+        let nodes = &self.gateways;
+        work_during(1, repeat, |_| {
+            sleepers::during(nodes, phase, || across::during(nodes, phase, work));
         });
     }
 

@@ -26,9 +26,6 @@ struct Arguments {
     old: PathBuf,
     /// A `sunstar` program with a later cluster version; it also runs the load and `ctl`
     new: PathBuf,
-    /// The cluster version that OLD must reach [default: the newest that it supports]
-    #[arg(long, value_name = "N")]
-    from_version: Option<u8>,
 }
 
 fn main() -> ExitCode {
@@ -41,14 +38,14 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(Arguments { old, new, from_version }: &Arguments) -> io::Result<()> {
-    let from = from_version.unwrap_or(newest_cluster_version(old)?);
+fn run(Arguments { old, new }: &Arguments) -> io::Result<()> {
+    let from = newest_cluster_version(old)?;
     let to = newest_cluster_version(new)?;
     if to < from {
         return Err(io::Error::other(format!("NEW has cluster version {to}, below {from}")));
     }
     let mut rollout = Rollout::start(old, new, from);
-    let load = Load::new(new, rollout.cluster(), from);
+    let load = Load::new(new, rollout.cluster());
 
     load.during("held", || there_and_back(&mut rollout, old, new, from));
     rollout.await_equal_states();

@@ -197,7 +197,7 @@ fn a_silent_connection_is_given_up_for_every_group_on_it() {
 
 /// Limits the client's connections as for a gateway on `core` of a fourth node with 16 cores.
 fn limit_connection_count(world: &mut World, core: u16) {
-    world.core.limit_links(Some(PeerCore { node: NodeId(4), core: CoreId(core) }), 16);
+    world.core.limit_links(PeerCore { node: NodeId(4), core: CoreId(core) }, 16);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 mod options;
 
-use sunstar_base::Rules;
+use sunstar_base::ReplayRules;
 use sunstar_meter as meter;
 use sunstar_store::collection::Kind::Hash;
 use sunstar_store::collection::{Collection, HashField};
@@ -146,7 +146,12 @@ fn edit_ttls(
 }
 
 /// Applies a TTL change to one field, and returns the field's reply code.
-fn set_field_ttl(hash: &mut Collection<'_>, name: &[u8], lifetime: TtlChange, rules: Rules) -> i64 {
+fn set_field_ttl(
+    hash: &mut Collection<'_>,
+    name: &[u8],
+    lifetime: TtlChange,
+    rules: ReplayRules,
+) -> i64 {
     let Some(field) = hash.field(name) else { return REPLY_NO_FIELD };
     // Setting a TTL copies the field's value, so skip an unchanged TTL if the hash is already marked as changed.
     // Otherwise the write is still needed to trigger `WATCH` and keyspace events.

@@ -115,7 +115,7 @@ impl Host<Vec<u8>> for TestGateway {
             slot_ranges: ranges.cloned(),
             string_bytes_max: usize::MAX,
             call_bytes_max: CALL_MAX,
-            rules: sunstar_base::Rules::NEWEST,
+            rules: sunstar_base::ReplayRules::NEWEST,
             cache: crate::KeyCopyCache::default(),
         };
         self.rehearsal = Some(Rehearsal::new(call.clone(), config));

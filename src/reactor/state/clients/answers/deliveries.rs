@@ -1,7 +1,7 @@
 //! Tells a gateway which of its commands have published, and later that their messages are delivered.
 //!
 //! The gateway holds those commands' replies in between (`resp/pubsub/held_replies.rs`). That spares the other clients in
-//! the frame. For native clients and older gateways, the reactor holds all replies on their connection instead.
+//! the frame. For native clients, the reactor holds all replies on their connection instead.
 
 use sunstar_base::{Micros, SessionId, Time};
 use sunstar_kv::{CommandPlace, Machine, ScriptEvent};
@@ -21,8 +21,7 @@ pub(super) fn reads_delivery_notes(
     session: SessionId,
     origin: ClientOrigin,
 ) -> bool {
-    let do_all_gateways = machine.rules().reads_delivery_notes();
-    is_local_connection(origin.connection) || do_all_gateways && machine.is_gateway_session(session)
+    is_local_connection(origin.connection) || machine.is_gateway_session(session)
 }
 
 impl CommandExecutor {

@@ -31,6 +31,7 @@ use crate::live::fetch::KeyFetcher;
 use crate::live::flush_detector::FlushDetector;
 use crate::live::notifications::{MissedEventDetector, Notification, Subscription};
 use crate::live::topology::{Role, info_field};
+use crate::selection::key_skip_reason;
 use crate::skipped::{SkipOrigin, SkipReason, SkippedItem};
 
 /// How long to wait for events between `SCAN` steps. A socket's read timeout cannot be zero.
@@ -62,7 +63,7 @@ impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between rounds")]
     pub(super) fn import_by_scan(&mut self, cutover: &mut CutoverMonitor) -> LiveResult<()> {
         let (fetcher, pending_changes) =
-            (self.open_fetcher()?, PendingChanges::new(self.import_job.filter.database_filter));
+            (self.open_fetcher()?, PendingChanges::new(self.import_job.databases));
         let flush_detector = FlushDetector::default();
         let mut scan =
             ScanState { fetcher, keyspace_subscription: None, pending_changes, flush_detector };
@@ -167,7 +168,7 @@ impl Follower<'_> {
         )?;
         self.warn_of_missed_events(gap);
         errln!("Redis at {}: copying all keys with SCAN", self.shard.primary);
-        self.target.clear(&self.shard.slots, self.import_job.filter.database_filter.databases())?;
+        self.target.clear(&self.shard.slots, self.import_job.databases.databases())?;
         scan.flush_detector = FlushDetector::default();
         self.sample_keys(scan)?;
         self.scan_all_databases(scan, CheckOrWriteMode::CheckAndWrite)
@@ -176,11 +177,10 @@ impl Follower<'_> {
     /// Samples each database's keys to detect a flush. Uses the first `SCAN` step, whose keys mostly stay the same.
     fn sample_keys(&self, scan: &mut ScanState) -> LiveResult<()> {
         let all = list_databases(&mut scan.fetcher)?.into_iter();
-        let listing =
-            all.filter_map(|it| self.import_job.filter.database_filter.find(it)).map(|database| {
-                scan.fetcher.select_database(database.into())?;
-                Ok((database, scan_step(&mut scan.fetcher.source, b"0")?.1.into_iter().collect()))
-            });
+        let listing = all.filter_map(|it| self.import_job.databases.find(it)).map(|database| {
+            scan.fetcher.select_database(database.into())?;
+            Ok((database, scan_step(&mut scan.fetcher.source, b"0")?.1.into_iter().collect()))
+        });
         scan.flush_detector.add_sample(listing.collect::<LiveResult<_>>()?);
         Ok(())
     }
@@ -228,7 +228,7 @@ impl Follower<'_> {
             self.idle_since = self.clock.now();
             has_barrier = notice == Notification::Barrier;
             if let Notification::Changed { database, key, is_removal } = notice {
-                if let Some(database) = self.import_job.filter.database_filter.find(database) {
+                if let Some(database) = self.import_job.databases.find(database) {
                     flush_detector.record_event(database, &key);
                 }
                 pending_changes.add_keyspace_event(database, &key, is_removal);
@@ -285,10 +285,8 @@ impl Follower<'_> {
         let item = |key: &[u8], value, expiry_ms| {
             Item::Key(Record { database, key: Some(key.to_vec()), value, expiry_ms })
         };
-        let imported = self.import_job.filter.database_filter.find(database);
-        let is_importable = |key: &[u8]| {
-            self.import_job.filter.key_skip_reason(key).is_none() && self.owns_key(key)
-        };
+        let imported = self.import_job.databases.find(database);
+        let is_importable = |key: &[u8]| key_skip_reason(key).is_none() && self.owns_key(key);
         let (wanted, others): (Vec<_>, Vec<_>) =
             keys.iter().map(Vec::as_slice).partition(|it| imported.is_some() && is_importable(it));
         // Unimportable keys are skipped regardless of their values, so the values are not fetched.
