@@ -263,7 +263,7 @@ fn rules_replace_and_merge_with_earlier_ones() {
         "u <b >b %W~x %R~y &m +select|1 -select +select|2 +set (~z ~z +get -get)",
     ]);
     let user = acl.users().get(b"u").unwrap();
-    assert!(user.passwords() == [b"a", b"c", b"b"].map(|it| Digest::new(it)));
+    assert_eq!(user.passwords(), [b"a", b"c", b"b"].map(|it| Digest::new(it)));
     let line = String::from_utf8(user.to_line()).unwrap();
     let rules = " ~x ~y resetchannels &m &n -@all -get +@read -select +select|2 +set (~z resetchannels -@all -get)";
     assert!(line.ends_with(rules), "{line}");

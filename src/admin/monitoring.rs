@@ -108,7 +108,7 @@ pub(super) async fn handle_health(&Context { inbox, .. }: &Context<'_>) -> HttpR
     let (reasons, warnings) = match node_report(inbox, false).await {
         Some(report) => (
             report.unready_reasons(),
-            observation.await.map(|it| it.health_digest.warnings()).unwrap_or_default(),
+            observation.await.map_or_default(|it| it.health_digest.warnings()),
         ),
         None => (vec![CORE_UNRESPONSIVE.to_owned()], Vec::new()),
     };

@@ -26,11 +26,13 @@ macro_rules! id {
 
 id!(
     /// A node's permanent ID: `n1`, `n2`, … Zero is never a node.
-    NodeId(u64), "n"
+    NodeId(u64),
+    "n"
 );
 id!(
     /// One core of one node, counted from zero: one pinned thread with one reactor.
-    CoreId(u16), "c"
+    CoreId(u16),
+    "c"
 );
 id!(
     /// The ID of a Raft group: `g1`, `g2`, … Group 0 is reserved for the meta group (the shard master).
@@ -41,27 +43,33 @@ id!(
 );
 id!(
     /// A Raft term. Source: Raft, section 5.1.
-    Term(u64), ""
+    Term(u64),
+    ""
 );
 id!(
     /// A position in a Raft log; the first entry has index 1, index 0 is "nothing".
-    Index(u64), ""
+    Index(u64),
+    ""
 );
 id!(
     /// A client's identity for exactly-once execution in one group; never reused.
-    SessionId(u64), "s"
+    SessionId(u64),
+    "s"
 );
 id!(
     /// The number of a request within its session, from 1, without gaps.
-    Sequence(u64), ""
+    Sequence(u64),
+    ""
 );
 id!(
     /// A cluster's ID. In a client's handshake, zero matches any cluster.
-    ClusterId(u64), ""
+    ClusterId(u64),
+    ""
 );
 id!(
     /// A client connection, unique on its core for the life of the process.
-    ConnectionId(u64), "conn"
+    ConnectionId(u64),
+    "conn"
 );
 
 impl ClusterId {

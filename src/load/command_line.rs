@@ -435,7 +435,7 @@ mod tests {
         assert_eq!(unused("--workload get"), ["elements"]);
         assert_eq!(unused("--workload get --no-preload"), ["elements", "value_size"]);
         assert_eq!(unused("--workload set"), ["value_size"]);
-        assert!(unused("--workload list").is_empty());
+        assert_eq!(unused("--workload list"), [] as [&str; 0]);
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl<'a, C: Client> BenchmarkRunner<'a, C> {
             targets: targets.join(", "),
             seconds: waited.0 / 1_000_000,
             protocol: *protocol,
-            complaint: server_error.map(|words| format!(" ({words})")).unwrap_or_default(),
+            complaint: server_error.map_or_default(|words| format!(" ({words})")),
         };
         let until = self.clock.now() + client_options.operation_timeout;
         let mut doubt_at = Some(self.clock.now() + WRONG_PROTOCOL_PROBE_DELAY);

@@ -249,13 +249,12 @@ fn node_state(report: &NodeReport, digest: &HealthDigest) -> NodeState {
             group: members.group,
             epoch: if is_stable { replica.epoch } else { 0 },
             reached: members.replicas.iter().filter(|it| it.up).map(|it| it.node).collect(),
-            parts: slots.map(GroupSlotUsage::slot_ranges).unwrap_or_default(),
+            parts: slots.map_or_default(GroupSlotUsage::slot_ranges),
         })
     };
     let refused = report.refused.iter().map(|it| it.node);
     let is_alone = |node: &NodeId| report.refused.iter().filter(|it| it.node == *node).count() == 1;
-    let (maxmemory, evicts) =
-        report.cores.first().map(|it| it.status.data_limit).unwrap_or_default();
+    let (maxmemory, evicts) = report.cores.first().map_or_default(|it| it.status.data_limit);
     let replicas = || report.replicas().filter(|it| it.group.lane() == 0);
     let is_partial = |it: &&GroupStatus| {
         it.catching_up > 0 || it.doubt.is_some() || it.epoch == 0 && it.group != META

@@ -246,7 +246,7 @@ impl KeyPlacementReport {
         let (groups, layout) = (map.owning_groups(), map.layout);
         let forecast = forecast.filter(|_| layout.is_automatic());
         let memory = outlook.and_then(|it| it.spreading.as_ref()).filter(|_| layout.is_automatic());
-        let memory = memory.map(|text| format!(" {text}")).unwrap_or_default();
+        let memory = memory.map_or_default(|text| format!(" {text}"));
         let load = match forecast {
             Some(forecast) => format!(" As for load, {forecast}."),
             None if layout.is_automatic() => {

@@ -157,7 +157,7 @@ pub(crate) mod tests {
         assert_eq!(error, NotAdmitted::OtherIncarnation(other));
         assert_eq!(reopened.admit(NOW, NodeId(3), Incarnation(0xB), disk), Ok(()));
         assert!(reopened.incarnations.is_unreplaced(N2));
-        assert!(reopened.incarnations.replacements().is_empty());
+        assert_eq!(reopened.incarnations.replacements(), []);
 
         assert_eq!(reopened.replace(1, N2, Incarnation(0xC), disk), Ok(true));
         assert_eq!(reopened.replace(1, N2, Incarnation(0xC), disk), Ok(false), "it counts already");

@@ -289,14 +289,23 @@ fn values_round_trip_at_every_encoding_boundary() {
     let strings = lengths.map(|length| vec![7; length]);
     for text in strings.into_iter().chain(numbers.split(' ').map(Vec::from)) {
         let (value, dumped) = (Value::String(text.clone()), payload::dump_string(&text));
-        assert!(payload::read_dump(&dumped).unwrap() == value);
+        assert!(
+            payload::read_dump(&dumped).unwrap() == value,
+            "they differ, and are too long to show"
+        );
         let old = payload::read_as_redis_7_4(&dumped, usize::MAX).unwrap();
-        assert!(old == if text.len() > VALUE_MAX { Value::TooLarge } else { value.clone() });
+        assert!(
+            old == if text.len() > VALUE_MAX { Value::TooLarge } else { value.clone() },
+            "they differ, and are too long to show"
+        );
         let expiry_ms = (text.len() % 2 == 0).then_some(5);
         writer.write_string(b"k", &text, expiry_ms).unwrap();
         expected.push(key_item("k", value, expiry_ms));
     }
-    assert!(read_items(&writer.finish().unwrap()).unwrap() == expected);
+    assert!(
+        read_items(&writer.finish().unwrap()).unwrap() == expected,
+        "they differ, and are too long to show"
+    );
 }
 
 #[test]

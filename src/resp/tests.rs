@@ -407,7 +407,7 @@ fn an_unknown_outcome_is_reported_and_the_connection_stays_open() {
     env.drain_outputs();
     let replies = env.take_replies(client);
     assert!(replies.starts_with("-UNCERTAIN outcome unknown\r\n-CLUSTERDOWN "), "{replies}");
-    assert!(env.closed.is_empty());
+    assert_eq!(env.closed, []);
 }
 
 #[test]
@@ -432,7 +432,7 @@ fn a_connection_with_too_much_input_is_paused_and_resumed() {
     assert_eq!(env.paused_connections, [client]);
     env.heal_partition();
     assert_eq!(env.take_replies(client), "+OK\r\n".repeat(20_000));
-    assert!(env.paused_connections.is_empty());
+    assert_eq!(env.paused_connections, []);
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn section(command: &Command, shared: &Shared) -> [String; 7] {
     let mut rows = rows(command);
     let shared = shared.take_from(&mut rows);
     let notes = command.get_after_long_help().or(command.get_after_help());
-    let notes = notes.map(ToString::to_string).unwrap_or_default();
+    let notes = notes.map_or_default(ToString::to_string);
     let paragraph = |text: &str| if text.contains("  ") { code_block(text) } else { prose(&text) };
     let about = command.get_long_about().or(command.get_about()).expect("a description");
     [

@@ -350,12 +350,12 @@ impl Disk {
 
     /// Returns each core's files, from the generation of per-core directories that is in use.
     fn all_core_files(&self) -> &[CoreFiles] {
-        self.files_by_layout.get(&self.current_dir_layout).map(Vec::as_slice).unwrap_or_default()
+        self.files_by_layout.get(&self.current_dir_layout).map_or_default(Vec::as_slice)
     }
 
     fn all_core_files_mut(&mut self) -> &mut [CoreFiles] {
         let cores = self.files_by_layout.get_mut(&self.current_dir_layout);
-        cores.map(Vec::as_mut_slice).unwrap_or_default()
+        cores.map_or_default(Vec::as_mut_slice)
     }
 
     fn segment_file_mut(&mut self, core: CoreId, segment: SegmentId) -> &mut FileContents {

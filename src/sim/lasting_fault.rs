@@ -203,7 +203,7 @@ impl LastingFaultInjector {
         let unserved = world.invariants.slot_owners.unserved_slots().next();
         let Some((slot, source, _)) = unserved else { return };
         let map = world.env.newest_map.clone();
-        let members = |group| map.group(group).map(|info| info.members.clone()).unwrap_or_default();
+        let members = |group| map.group(group).map_or_default(|info| info.members.clone());
         let destination = map.group_of(slot);
         match self.kind {
             LastingFaultKind::Link => {

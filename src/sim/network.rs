@@ -403,7 +403,7 @@ mod tests {
         network.cut_route((HOST_A, HOST_B));
         let wire = send_ten_packets(&mut network, 0);
         network.send(Time(0), wire, Side::Callee, Packet::Batch(vec![77]));
-        assert!(first_bytes(&mut network, 5_000_000, Side::Callee).is_empty());
+        assert_eq!(first_bytes(&mut network, 5_000_000, Side::Callee), [] as [u8; 0]);
         network.restore_route(Time(5_000_000), (HOST_A, HOST_B));
         assert!(first_bytes(&mut network, 9_000_000, Side::Callee).is_empty(), "cut twice");
         network.restore_route(Time(9_000_000), (HOST_A, HOST_B));

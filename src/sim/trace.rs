@@ -35,7 +35,7 @@ impl Trace {
     }
 
     pub(super) fn take_lines(&mut self) -> Vec<String> {
-        self.lines.as_mut().map(std::mem::take).unwrap_or_default()
+        self.lines.as_mut().map_or_default(std::mem::take)
     }
 
     pub(super) fn hash(&self) -> u64 {

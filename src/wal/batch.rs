@@ -165,7 +165,11 @@ impl<'a> Batch<'a> {
     pub(super) fn record_descriptors(
         &self,
     ) -> impl Iterator<Item = RecordDescriptor<'a>> + use<'a> {
-        self.record_descriptors.chunks_exact(DESCRIPTOR_BYTES).map(RecordDescriptor)
+        self.record_descriptors
+            .as_chunks::<DESCRIPTOR_BYTES>()
+            .0
+            .iter()
+            .map(|it| RecordDescriptor(it))
     }
 }
 

@@ -217,7 +217,7 @@ mod tests {
         pool.release(SegmentId(1), BatchNumber(7));
         assert_eq!(pool.request_if_low(write_position(4, 0)), None);
         assert_eq!(pool.take_spare(), Some(SegmentId(3)));
-        assert!(pool.spare_count() == 0);
+        assert_eq!(pool.spare_count(), 0);
         let wanted = pool.request_if_low(write_position(5, SEGMENT_BYTES));
         assert_eq!(wanted, Some(SegmentId(9)), "until it is known to be free");
         pool.recycle(BatchNumber(7));

@@ -403,6 +403,6 @@ mod tests {
         let bytes = Packet::Ack(SAMPLE_BATCH_ID, vec![half(), half(), answer(1)]).encode();
         let partial = PubSubReply { subscribers: 7, is_partial: true, ..PubSubReply::default() };
         let expected = Packet::Ack(SAMPLE_BATCH_ID, vec![half(), partial, answer(1)]);
-        assert!(Packet::parse(&bytes) == Ok(expected));
+        assert!(Packet::parse(&bytes) == Ok(expected), "they differ, and are too long to show");
     }
 }

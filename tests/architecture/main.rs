@@ -176,7 +176,7 @@ fn a_planted_untidiness_is_caught() {
     ] {
         assert_eq!(tidy::violations(&file(path, text)).len(), 1, "{path}");
     }
-    assert!(tidy::violations(&file("src/wire/generated/x.rs", &long_file)).is_empty());
+    assert_eq!(tidy::violations(&file("src/wire/generated/x.rs", &long_file)), [] as [String; 0]);
 }
 
 #[test]

@@ -80,5 +80,5 @@ fn long_keys_and_values_are_imported_and_exported_if_the_cluster_version_has_the
         assert!(client.get(key).unwrap().value.unwrap() == value, "key of {} bytes", key.len());
     }
     let element = client.query(b"list", &[b"LINDEX", b"list", b"0"]).unwrap().value;
-    assert!(element == Reply::Bulk(value));
+    assert!(element == Reply::Bulk(value), "they differ, and are too long to show");
 }

@@ -104,7 +104,7 @@ fn hashes(it: &mut Caller) {
 fn lists(it: &mut Caller) {
     let (list, other) = (List(b"{t}l"), List(b"{t}m"));
     assert_eq!(it.run(list.pop_within(Back, MOMENT)), None);
-    assert!(it.run(list.pop(Back, 1)).is_empty());
+    assert_eq!(it.run(list.pop(Back, 1)), [] as [Vec<u8>; 0]);
     assert_eq!(it.run(list.push(Front, ["e", "d", "c", "b", "a"])), 5);
     it.run(list.set(1, "x"));
     it.run(list.trim(0, -2));

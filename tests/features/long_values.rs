@@ -23,9 +23,15 @@ fn every_operation_takes_any_key_and_long_values() {
         assert!(!client.compare_and_set(key, Some(&longer), b"").unwrap().value);
         assert!(client.compare_and_set(key, Some(&long), &longer).unwrap().value);
         assert_eq!(client.append(key, &longer).unwrap().value, 10 << 20);
-        assert!(client.get(key).unwrap().value == Some(longer.repeat(2)));
+        assert!(
+            client.get(key).unwrap().value == Some(longer.repeat(2)),
+            "they differ, and are too long to show"
+        );
         client.put(key, &longer).unwrap();
-        assert!(client.call(key, &[b"GETDEL", key]).unwrap().value == Reply::Bulk(longer.clone()));
+        assert!(
+            client.call(key, &[b"GETDEL", key]).unwrap().value == Reply::Bulk(longer.clone()),
+            "they differ, and are too long to show"
+        );
         assert!(!client.delete(key).unwrap().value);
     }
 }
@@ -55,7 +61,10 @@ fn a_long_batch_happens_whole_or_not_at_all() {
     let mget: Vec<&[u8]> =
         [&b"MGET"[..]].into_iter().chain(keys.iter().map(String::as_bytes)).collect();
     let Reply::Array(values) = client.query(b"{t}", &mget).unwrap().value else { panic!() };
-    assert!(values[1..] == vec![Reply::Bulk(value); keys.len() - 1]);
+    assert!(
+        values[1..] == vec![Reply::Bulk(value); keys.len() - 1],
+        "they differ, and are too long to show"
+    );
 }
 
 #[test]
@@ -74,7 +83,10 @@ fn a_long_append_runs_once_although_its_leader_dies() {
         cluster.node(round).start();
         cluster.node(round).await_ready();
     }
-    assert!(client.get(b"log").unwrap().value == Some(value.repeat(3)));
+    assert!(
+        client.get(b"log").unwrap().value == Some(value.repeat(3)),
+        "they differ, and are too long to show"
+    );
     cluster.assert_replicas_agree();
 }
 

@@ -56,7 +56,10 @@ fn every_operation_works_from_a_spawned_task() {
         client.put(b"b", &large).await?;
         let read = client.mget(&[b"a", b"", b"b"]).await;
         let read: Vec<_> = read.into_iter().map(|at| at.map(|at| at.value)).collect();
-        assert!(read == [Ok(Some(b"16".to_vec())), Ok(None), Ok(Some(large))]);
+        assert!(
+            read == [Ok(Some(b"16".to_vec())), Ok(None), Ok(Some(large))],
+            "they differ, and are too long to show"
+        );
         assert!(client.delete(b"a").await?.value);
         assert_eq!(client.get(b"a").await?.value, None);
         // More than the driver takes in one turn.

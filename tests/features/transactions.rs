@@ -207,7 +207,7 @@ fn commands_of_any_type_and_size_are_queued_and_others_refused() {
     assert_eq!(committed.value, 1);
     assert_eq!(committed.replies[..2], [Reply::Bulk(b"job".to_vec()), Reply::Integer(3)]);
     assert_eq!(client.run(List(b"b").len()).unwrap().value, 1);
-    assert!(client.get(b"d").unwrap().value == Some(long));
+    assert!(client.get(b"d").unwrap().value == Some(long), "they differ, and are too long to show");
 
     let mut refused = |step: fn(&mut Transaction<'_>)| {
         let ended = client.transaction(|tx| {

@@ -421,7 +421,7 @@ fn target(words: &[&str]) -> Configuration {
     let learners = words.iter().find_map(|word| word.strip_prefix("learners="));
     let voters = words.iter().filter(|word| !word.contains('=') && **word != "applied");
     let mut target = Configuration::new(voters.map(|word| notation::node(word)));
-    target.learners = learners.map(nodes).unwrap_or_default();
+    target.learners = learners.map_or_default(nodes);
     target
 }
 

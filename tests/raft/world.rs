@@ -429,7 +429,7 @@ impl World {
     /// The nodes that the latest leader counts as members.
     pub(crate) fn members(&self) -> impl Iterator<Item = &Node> {
         let leader = self.leader().and_then(|at| self.nodes[at].raft.as_ref());
-        let configuration = leader.map(|raft| raft.configuration().clone()).unwrap_or_default();
+        let configuration = leader.map_or_default(|raft| raft.configuration().clone());
         let member = move |node: &&Node| configuration.members().any(|member| member == node.id);
         self.nodes.iter().filter(member)
     }

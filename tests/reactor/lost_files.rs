@@ -24,7 +24,7 @@ fn with_a_quiet_group(nodes: u64) -> (Cluster, Disk) {
         cluster.disk(N1).clone()
     });
     cluster.crash(N1);
-    assert!(cluster.found(N1).expect("a sound log").log.groups[&G1].entries.is_empty());
+    assert_eq!(cluster.found(N1).expect("a sound log").log.groups[&G1].entries.len(), 0);
     (cluster, older)
 }
 

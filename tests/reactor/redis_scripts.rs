@@ -213,5 +213,8 @@ fn long_arguments_replies_and_results_pass_through_a_script() {
     let source =
         long("redis.call('set', KEYS[1], ARGV[1] .. '!') return redis.call('get', KEYS[1])");
     gateways.ask_with(client, &["EVAL", &source, "1", "", &value]);
-    assert!(gateways.hear_all(client) == format!("${} {value}!", value.len() + 1));
+    assert!(
+        gateways.hear_all(client) == format!("${} {value}!", value.len() + 1),
+        "they differ, and are too long to show"
+    );
 }

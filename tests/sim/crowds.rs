@@ -100,7 +100,10 @@ fn commands_across_groups_wait_for_room_and_run_once() {
         bench.send(client, &[&["MGET", &keys[0], &keys[1]]]);
     }
     for &client in &clients {
-        assert!(bench.await_reply(client).0 == Reply::Array(vec![value.clone(); 2]));
+        assert!(
+            bench.await_reply(client).0 == Reply::Array(vec![value.clone(); 2]),
+            "they differ, and are too long to show"
+        );
     }
     for (at, &client) in clients.iter().enumerate() {
         let count = ["INCR", &format!("{}{at}", keys[0])];

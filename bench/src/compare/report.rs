@@ -122,7 +122,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::float_cmp, reason = "halves and quarters are exact")]
     fn a_run_is_per_second_and_per_million() {
         let run = run(500_000, 1.5);
         assert_eq!(run.ops_per_s, 250_000.0);
@@ -131,7 +130,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::float_cmp, reason = "the ratios are powers of two")]
     fn ratios_are_ours_over_theirs() {
         let ratio = pair(1, 800_000, 100_000).ratio;
         assert_eq!(ratio.throughput, 8.0);
@@ -141,7 +139,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::float_cmp, reason = "small whole numbers")]
     fn a_median_is_the_middle_one_or_the_mean_of_two() {
         assert_eq!(median([3.0, 1.0, 2.0].into_iter()), 2.0);
         assert_eq!(median([4.0, 1.0, 2.0, 3.0].into_iter()), 2.5);

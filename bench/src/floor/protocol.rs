@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(follower.step(&mut mail, log(0, 0)), Next::Write(&two));
         mail.received.extend(&third[20..]);
         assert_eq!(follower.step(&mut mail, log(1, 0)), Next::Write(&third));
-        assert!(mail.unsent.is_empty());
+        assert_eq!(mail.unsent, [] as [u8; 0]);
         assert_eq!(follower.step(&mut mail, log(2, 1)), Next::Wait);
         assert_eq!(mail.unsent, 2_usize.to_le_bytes());
     }

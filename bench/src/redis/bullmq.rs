@@ -18,7 +18,7 @@ impl BullMq {
     /// # Errors
     /// `Missing`, with what to install.
     pub(crate) fn version() -> Result<String, BenchError> {
-        let remedy = "install Node.js 20.19 or later with npm, or leave BullMQ out of --loads";
+        let remedy = "install Node.js 26 or later with npm, or leave BullMQ out of --loads";
         for program in ["node", "npm"] {
             consult(Path::new(program), "--version", remedy)?;
         }

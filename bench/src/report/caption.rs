@@ -21,14 +21,14 @@ impl Caption {
         // The checkout says nothing about a program that was built at another time.
         let is_built_now = rig.options.sunstar.is_none() && std::env::var_os("CARGO").is_some();
         let commit = commit.or_else(|| is_built_now.then(checked_out).flatten());
-        let commit = commit.map(|commit| format!(" at commit `{commit}`")).unwrap_or_default();
+        let commit = commit.map_or_default(|commit| format!(" at commit `{commit}`"));
         let version = nodes::version(&rig.sunstar)?;
         Ok(Self { setup: format!("Sunstar {version}{commit}, on {}.", machine()?) })
     }
 
     pub(super) fn text(&self, peer: Option<String>, probes_us: &[f64]) -> String {
         let Self { setup } = self;
-        let peer = peer.map(|peer| format!("With {peer}. ")).unwrap_or_default();
+        let peer = peer.map_or_default(|peer| format!("With {peer}. "));
         let disk = range(Spread::of(probes_us.iter().copied()));
         format!("{setup}\n{peer}A raw durable write took {disk} µs.")
     }

@@ -59,7 +59,7 @@ impl RespListener {
         let settings = Settings {
             core,
             core_count: config.core_count(),
-            native_address: own_info.map(|it| it.client_address.clone()).unwrap_or_default(),
+            native_address: own_info.map_or_default(|it| it.client_address.clone()),
             listeners: resp.listeners.iter().map(|listener| listener.addr).collect(),
             proxies_commands: resp.forwards_commands,
             command_timeout: COMMAND_TIMEOUT,

@@ -137,7 +137,7 @@ impl Machine {
         let mut all = std::mem::take(&mut self.pending_notifications.key_changes);
         let changes =
             self.dataset.as_mut().and_then(|content| content.state.tables.key_changes_mut());
-        all.extend(changes.map(KeyChangeLog::take).unwrap_or_default());
+        all.extend(changes.map_or_default(KeyChangeLog::take));
         all
     }
 }

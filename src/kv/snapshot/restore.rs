@@ -180,8 +180,7 @@ impl Restorer {
         let offsets = sessions && self.sessions.len() == 0;
         let states =
             offsets && self.state.tables.offsets().next_slot_with_offset(Slot::default()).is_none();
-        let rules =
-            self.last_applied.map(|it| it.cluster_version.replay_rules()).unwrap_or_default();
+        let rules = self.last_applied.map_or_default(|it| it.cluster_version.replay_rules());
         let has_slot_states = self.last_served_range_end.or(self.last_migrating_slot).is_some();
         match kind {
             kind::HEADER_RECORD if self.last_applied.is_none() => self.read_header(reader),

@@ -76,7 +76,7 @@ fn with_master_status(
     input: &RuleInput<'_>,
     check: fn(&RuleInput<'_>, &PlanStatus) -> Violations,
 ) -> Violations {
-    input.report.outlook.as_ref().map(|plan_status| check(input, plan_status)).unwrap_or_default()
+    input.report.outlook.as_ref().map_or_default(|plan_status| check(input, plan_status))
 }
 
 /// Finds zones whose loss would stop a group. Skipped with fewer than three zones or one replica, where that is

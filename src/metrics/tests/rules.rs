@@ -213,7 +213,7 @@ fn a_pending_upgrade_names_the_nodes_that_hold_it_up() {
             (it.report.peers[1].up, it.report.peers[1].knows) = (up, supported);
         });
         let problem = digests[19].problems.iter().find(|it| it.rule == "upgrade_pending");
-        problem.map(|it| it.message.clone()).unwrap_or_default()
+        problem.map_or_default(|it| it.message.clone())
     };
     assert!(message_for(5, (false, None)).ends_with("; the upgrade cannot finish with n3 down"));
     let expected = format!("n1 uses cluster version 5 and supports {newest}");

@@ -147,7 +147,7 @@ fn an_unused_cross_core_link_is_closed_and_reopened() {
         assert_eq!(pair.nodes[0].route(pair.now, other, vec![0]).is_some(), round > 0);
         pair.run(10_000);
     }
-    assert!(pair.run(60_000).is_empty());
+    assert_eq!(pair.run(60_000), [] as [String; 0]);
     assert_eq!((pair.nodes[0].link_count(), pair.nodes[1].socket_roles.len()), (0, 2));
     pair.nodes[0].route(pair.now, other, vec![0]);
     assert_eq!((pair.run(10).len(), pair.link_bytes), (0, 2), "it has lost nothing");
@@ -373,7 +373,7 @@ fn a_dormant_node_gives_its_digest_and_becomes_dormant_again() {
 fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
     let mut pair = NodePair::connected();
     pair.nodes[1].publish_digest(vec![1; PONG_BODY_MAX]);
-    assert!(fetch_digest(&mut pair).is_empty());
+    assert_eq!(fetch_digest(&mut pair), [] as [u8; 0]);
     pair.run(1_000);
     pair.is_partitioned = true;
     pair.nodes[0].request_digests(pair.now);

@@ -103,7 +103,7 @@ impl<'a> RebuildPlan<'a> {
                 } else if let Some(step) = evacuation.next_step(group, from) {
                     all.can_rebuild = true;
                     all.oversized_group_split =
-                        all.oversized_group_split.or(Some(step).filter(|_| *slots_rest));
+                        all.oversized_group_split.or(slots_rest.then_some(step));
                     continue;
                 } else {
                     "no other node has room for a replica; let one join"

@@ -91,8 +91,9 @@ impl ReportedSizes {
         let mut owned = VecMap::<GroupId, (u64, Vec<usize>)>::new();
         for (first, last, group) in map.ranges() {
             let (known, gaps) = owned.entry(group).or_default();
-            for slot in usize::from(first)..=usize::from(last) {
-                match self.slot_bytes[slot] {
+            let slots = usize::from(first)..=usize::from(last);
+            for (slot, &bytes) in slots.clone().zip(&self.slot_bytes[slots]) {
+                match bytes {
                     Some(bytes) => *known += bytes,
                     None => gaps.push(slot),
                 }

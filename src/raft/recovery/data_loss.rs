@@ -74,7 +74,7 @@ impl Raft {
         let needs_new_request_id = self.request_id_source.is_some();
         let first =
             (self.log.base_index() == Index::ZERO).then(|| self.membership.at_index(Index::ZERO));
-        let initial_voters = first.map(|first| first.voters.clone()).unwrap_or_default();
+        let initial_voters = first.map_or_default(|first| first.voters.clone());
         let fresh = Recovery::new(now, doubt, request);
         self.recovery = Some(Recovery { needs_new_request_id, initial_voters, ..fresh });
     }
@@ -318,7 +318,7 @@ impl Raft {
         let target = self.recovery.as_ref()?.catch_up_target?;
         let has_entry =
             target.index <= self.log.commit_index() || self.log.matches(target.index, target.term);
-        Some(target.index).filter(|_| has_entry && self.has_catch_up_target())
+        (has_entry && self.has_catch_up_target()).then_some(target.index)
     }
 
     /// Whether all initial voters started with empty disks, so none holds a vote or acknowledgement from this replica.

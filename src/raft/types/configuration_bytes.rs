@@ -166,8 +166,7 @@ impl Configuration {
 }
 
 fn read_u64s(bytes: &[u8]) -> impl Iterator<Item = u64> + '_ {
-    let number = |word: &[u8]| u64::from_le_bytes(word.try_into().expect("eight bytes"));
-    bytes.chunks_exact(ID_BYTES).map(number)
+    bytes.as_chunks::<ID_BYTES>().0.iter().copied().map(u64::from_le_bytes)
 }
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ impl<D: SessionStore<Output: SessionOutput>> DiskStateMachine for Sessions<D> {
     }
 
     fn commit(&mut self, applied: u64) -> Result<(), BoxError> {
-        for key in self.table.dirty_rows.as_mut().map(std::mem::take).unwrap_or_default() {
+        for key in self.table.dirty_rows.as_mut().map_or_default(std::mem::take) {
             let (key, value) = self.table.encode_row(key);
             self.machine.set_session_row(&key, value.as_deref())?;
         }

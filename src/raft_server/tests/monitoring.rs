@@ -44,7 +44,7 @@ fn the_machine_sees_each_change_before_vetoing_the_next() {
             assert_eq!(status(&cluster, joiner).await.phase, Phase::Seeking);
             let (one, other) =
                 zip(servers[0].remove_member(N3), servers[1].remove_member(NodeId(4))).await;
-            assert!(one.is_ok() != other.is_ok());
+            assert_ne!(one.is_ok(), other.is_ok());
             for vetoed in [one.and(other), servers[0].remove_member(N2).await] {
                 assert_rejected!(vetoed, Reason::Vetoed(text) if text == "not so");
             }

@@ -227,8 +227,7 @@ impl Replica {
     }
 
     fn quarantine(&mut self, core: &mut Core, now: Time) {
-        let difference =
-            self.divergence.hashes.last_mismatch().map(ToString::to_string).unwrap_or_default();
+        let difference = self.divergence.hashes.last_mismatch().map_or_default(ToString::to_string);
         tracing::error!(
             group = %self.group,
             core = %core.config.core,

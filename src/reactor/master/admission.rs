@@ -193,8 +193,7 @@ impl ShardMasterService {
     ) -> Result<Option<Command>, GroupRefusal> {
         let (meta_leader, group_progress) = (&host.replicas[i], &self.leader.group_progress);
         let master = meta_leader.shard_master.master.as_deref();
-        let lost_empty_groups =
-            master.map(|it| self.leader.lost_empty_groups(it.map())).unwrap_or_default();
+        let lost_empty_groups = master.map_or_default(|it| self.leader.lost_empty_groups(it.map()));
         let core = &host.core;
         let checks = PlacementChecks { meta_leader, core, group_progress, lost_empty_groups };
         let command = checks.validate_and_build_command(operation)?;
@@ -213,7 +212,7 @@ impl ShardMasterService {
         command: Option<Command>,
         author: Option<&str>,
     ) -> Result<(), GroupRefusal> {
-        let bytes = command.map(|it| encode_command_with_author(&it, author)).unwrap_or_default();
+        let bytes = command.map_or_default(|it| encode_command_with_author(&it, author));
         let (term, index) = host.propose_control(now, i, &Order::Govern { command: &bytes })?;
         self.leader.proposed_requests.push(term, index, request);
         Ok(())

@@ -83,7 +83,7 @@ pub(super) fn receive_entries(
     entries: Vec<LaneEntry<impl Into<Bytes>>>,
 ) {
     let state = host.index_of(lane.base());
-    let wall = state.map(|i| host.log_time(i, now)).unwrap_or_default();
+    let wall = state.map_or_default(|i| host.log_time(i, now));
     let replica = state.map(|i| &mut host.replicas[i]);
     let answers = replica.as_ref().is_some_and(|replica| !replica.is_quarantined());
     let merger = replica.and_then(|replica| replica.lanes.merger.as_mut());
@@ -209,7 +209,7 @@ pub(super) fn advance_lane_timestamps_only(
             send_to_lane(host, lane, unsubscribe);
         }
         let behind = reader.last_report.last_timestamp < highest;
-        advance_lane(host, lane, reader, Some(highest).filter(|_| behind));
+        advance_lane(host, lane, reader, behind.then_some(highest));
     }
 }
 

@@ -19,8 +19,7 @@ impl Replica {
         let info = map.group(self.group);
         self.raft.set_preferred_leader(info.map(|info| info.preferred_leader));
         self.membership.assigned_in_epoch = info.map_or(0, |info| info.members_epoch);
-        self.membership.members_in_shard_map =
-            info.map(|info| info.members.clone()).unwrap_or_default();
+        self.membership.members_in_shard_map = info.map_or_default(|info| info.members.clone());
         if map.is_multi_leader(self.group) {
             self.raft.count_everywhere();
         }

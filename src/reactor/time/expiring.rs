@@ -79,7 +79,7 @@ impl Replica {
             .filter(|_| !has_read_awaiting_expiry && !is_left)
             .map(|at| at + EXPIRY_INTERVAL);
         let at = at.max(paused_until.unwrap_or_default());
-        Some(at.max(proposal_failed_at.map(|at| at + EXPIRY_RETRY_DELAY).unwrap_or_default()))
+        Some(at.max(proposal_failed_at.map_or_default(|at| at + EXPIRY_RETRY_DELAY)))
     }
 
     fn defers_key_expiry(&self, now: Time) -> bool {

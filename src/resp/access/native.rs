@@ -164,7 +164,7 @@ impl NativeClient {
         operations: Operations<'_>,
         now: Time,
     ) -> Option<ReplyBuilder> {
-        let user = Some(self.login.user()).filter(|_| !self.login.is_unrestricted())?;
+        let user = (!self.login.is_unrestricted()).then_some(self.login.user())?;
         let owner = upload_owner_id(self.session_id_cipher.as_ref()?);
         let check = |operation: &Operation<'_>| check_operation(user, owner, operation);
         let denial = operations.clone().find_map(|operation| check(&operation).err())?;

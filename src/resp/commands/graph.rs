@@ -21,7 +21,7 @@ pub(super) fn draw_graph(numbers: &[(u64, String)]) -> String {
                 Some(0) => b' ',
                 Some(at) => label.as_bytes().get(at - 1).copied().unwrap_or(b' '),
             };
-            let line: Vec<u8> = columns.iter().map(column).chain([b'\n']).collect();
+            let line: Vec<u8> = columns.iter().map(column).chain(*b"\n").collect();
             String::from_utf8(line).expect("labels are plain")
         })
     });

@@ -79,6 +79,7 @@ impl LocalReads {
             let (request_id, spare) = (self.last_request_id, std::mem::take(&mut self.spare_frame));
             self.spare_frame = staged.builder.seal(request_id, group, None, spare);
             receive(self.spare_frame.bytes());
+            #[expect(clippy::drain_collect, reason = "the next turn reuses the allocation")]
             let batches = staged.batches.drain(..).collect();
             self.in_flight.push_back(SentFrame { request_id, sent_at: now, batches });
         }
@@ -87,7 +88,7 @@ impl LocalReads {
     /// Takes the batches of a frame; none if it was given up, or the reply is only a notice.
     pub(crate) fn take_answered(&mut self, request_id: u64) -> Vec<LocalBatch> {
         let at = self.in_flight.iter().position(|it| it.request_id == request_id);
-        at.and_then(|at| self.in_flight.remove(at)).map(|it| it.batches).unwrap_or_default()
+        at.and_then(|at| self.in_flight.remove(at)).map_or_default(|it| it.batches)
     }
 
     /// Returns the ID of the oldest frame in flight, and when it was sent.

@@ -272,7 +272,7 @@ impl MergedSlotReplies {
 
     fn into_reply(self) -> Rope {
         match self {
-            Self::AnySlotReply(reply) => reply.map(Rope::from).unwrap_or_default(),
+            Self::AnySlotReply(reply) => reply.map_or_default(Rope::from),
             Self::Sum(number) => format!(":{number}\r\n").into_bytes().into(),
             Self::Values(values) => {
                 let mut array = Rope::from(format!("*{}\r\n", values.len()).into_bytes());

@@ -93,7 +93,7 @@ fn only_the_cause_of_an_overdraft_is_closed() {
     };
     let _charges = [pool.charge(Part::Short, 90 * MIB), pool.charge(Part::Pushed, 65 * MIB)];
     assert_eq!(close(Part::Short, &[1, 30, 29], false), [30]);
-    assert!(close(Part::Short, &[1, 2], false).is_empty());
+    assert_eq!(close(Part::Short, &[1, 2], false), [] as [u64; 0]);
     assert_eq!(close(Part::Pushed, &[1, 65, 60], true), [65, 60]);
     assert_eq!(close(Part::Pushed, &[1, 65, 60], false), [65], "blocked clients share nothing");
 }

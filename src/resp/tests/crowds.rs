@@ -259,7 +259,10 @@ fn a_lone_pipeline_that_is_written_before_it_is_read_may_exceed_the_pool() {
     let pair = encode(&["SET", "k", &value]) + "GET k\r\n";
     assert!(env.serve_sockets(&mut sockets_with(&clients, &pair.repeat(500))) > 18 * MIB);
     env.socket_charge.set(0);
-    assert!(env.read_all(clients[0]) == ("+OK\r\n".to_owned() + &bulk(&value)).repeat(500));
+    assert!(
+        env.read_all(clients[0]) == ("+OK\r\n".to_owned() + &bulk(&value)).repeat(500),
+        "they differ, and are too long to show"
+    );
 }
 
 #[test]
@@ -371,7 +374,10 @@ fn a_read_that_a_change_of_state_follows_is_never_repeated() {
     env.gateway.on_input(clients[1], b"GET k\r\nCLIENT REPLY SKIP\r\nPING\r\nECHO a\r\n", env.now);
     let _full = env.gateway.cx.pool.charge(Part::Short, POOL_BYTES / 2);
     env.run_until_idle();
-    assert!(env.take_replies(clients[1]) == bulk(&value) + &bulk("a"));
+    assert!(
+        env.take_replies(clients[1]) == bulk(&value) + &bulk("a"),
+        "they differ, and are too long to show"
+    );
     env.check_contains(clients[0], "INFO commandstats\r\n", "cmdstat_ping:calls=1,");
 }
 
@@ -404,7 +410,7 @@ fn messages_are_stored_once_however_their_subscribers_match() {
                 copies == 2
             );
         }
-        assert!(env.closed.is_empty());
+        assert_eq!(env.closed, []);
     }
 }
 
@@ -452,7 +458,10 @@ fn a_batch_for_many_subscribers_takes_several_turns() {
     env.run_until_idle();
     let both = encode(&["message", "a", "m"]) + &encode(&["message", "b", "m"]);
     assert!(!first.is_empty() && first.len() < both.len() * 200);
-    assert!(first + &env.take_replies(clients[0]) == both.repeat(400));
+    assert!(
+        first + &env.take_replies(clients[0]) == both.repeat(400),
+        "they differ, and are too long to show"
+    );
 }
 
 #[test]

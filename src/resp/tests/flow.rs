@@ -54,7 +54,7 @@ fn reads_wait_until_the_client_consumes_replies() {
     assert!(env.try_write(client, &padded_get(1_000).repeat(4_000), 1));
     assert!(env.unread_bytes[&client] < 2 * MIB && env.gateway.cx.pool.used(Part::Long) < 5 * MIB);
     env.gateway.input_ended(client, env.now);
-    assert!(env.read_all(client) == reply.repeat(4_000));
+    assert!(env.read_all(client) == reply.repeat(4_000), "they differ, and are too long to show");
     assert_eq!((env.closed.len(), env.gateway.cx.pool.used(Part::Long)), (1, 0));
 }
 
@@ -65,7 +65,10 @@ fn writes_still_execute_for_a_client_that_reads_no_replies() {
     let sets = encode(&["SET", "other", &"x".repeat(50_000)]).repeat(400);
     assert!(env.try_write(client, &("GET k\r\n".repeat(300) + &sets), 1));
     assert!(env.gateway.cx.pool.used(Part::Long) < MIB, "they are executed, not kept");
-    assert!(env.read_all(client) == reply.repeat(300) + &"+OK\r\n".repeat(400));
+    assert!(
+        env.read_all(client) == reply.repeat(300) + &"+OK\r\n".repeat(400),
+        "they differ, and are too long to show"
+    );
 }
 
 #[test]
@@ -111,7 +114,10 @@ fn large_values_behind_many_small_ones_wait_for_the_client() {
     assert!(env.try_write(client, &("GET no\r\n".repeat(200) + &"GET k\r\n".repeat(4_000)), 1));
     assert!(env.unread_bytes[&client] + env.gateway.cx.pool.used(Part::Long) < 4 * MIB);
     env.gateway.input_ended(client, env.now);
-    assert!(env.read_all(client) == "$-1\r\n".repeat(200) + &reply.repeat(4_000));
+    assert!(
+        env.read_all(client) == "$-1\r\n".repeat(200) + &reply.repeat(4_000),
+        "they differ, and are too long to show"
+    );
     let other = env.connect(2);
     env.check_contains(other, "INFO commandstats\r\n", "cmdstat_get:calls=4200,");
 }
@@ -129,7 +135,10 @@ fn connections_share_a_limit_on_speculative_reads() {
     env.gateway.on_close(clients[0]);
     env.run_until_idle();
     assert_eq!(env.gateway.cx.flow_control.speculation_load.count.get(), 0);
-    assert!(env.take_replies(clients[3]) == "$-1\r\n".repeat(5_000));
+    assert!(
+        env.take_replies(clients[3]) == "$-1\r\n".repeat(5_000),
+        "they differ, and are too long to show"
+    );
 }
 
 /// Sends a pipeline whose first batch takes 80 ms. Returns the size of that batch, and whether the socket is read meanwhile.

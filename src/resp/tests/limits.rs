@@ -55,7 +55,7 @@ fn commands_wait_for_replies_to_be_read() {
     env.unread_bytes.insert(client, 0);
     let output = env.send(client, &"COMMAND\r\n".repeat(5_000));
     assert!(output.len() < 2 * UNREAD_MAX, "{} bytes at once", output.len());
-    assert!(env.closed.is_empty());
+    assert_eq!(env.closed, []);
 }
 
 /// The size of a read's reply is unknown until it arrives, so any read may return a large value. The large replies of

@@ -110,7 +110,10 @@ fn a_read_whose_reply_had_no_room_is_repeated_the_usual_way() {
     assert_eq!(take_frames(&mut env).len(), 1);
     answer(&mut env, 1, Outcome::NotLeader, &[]);
     assert_eq!(take_frames(&mut env), []);
-    assert!(env.take_replies(client) == format!("${}\r\n{value}\r\n", value.len()));
+    assert!(
+        env.take_replies(client) == format!("${}\r\n{value}\r\n", value.len()),
+        "they differ, and are too long to show"
+    );
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn a_value_above_the_limit_is_refused_and_the_connection_goes_on() {
     assert_eq!(replies, format!("{VALUE_REFUSED}$-1\r\n"));
     let replies = env.send(client, &format!("MULTI\r\n{set}EXEC\r\n"));
     assert_eq!(replies, format!("+OK\r\n{VALUE_REFUSED}{EXECABORT_REPLY}"));
-    assert!(env.closed.is_empty());
+    assert_eq!(env.closed, []);
     let replies = env.send(client, "*2\r\n$3\r\nGET\r\n$1073741825\r\n");
     assert_eq!(replies, "-ERR Protocol error: invalid bulk length\r\n", "more than any command");
     assert_eq!(env.closed, [client]);
@@ -47,7 +47,7 @@ fn a_length_is_refused_before_its_bytes_come() {
     env.set_free_budget(100 * MIB);
     let third = env.connect(3);
     assert_eq!(env.send(third, "*2\r\n$4\r\nECHO\r\n$200000000\r\n"), format!("-{OOM_ERROR}\r\n"));
-    assert!(env.closed.is_empty());
+    assert_eq!(env.closed, []);
 }
 
 #[test]
@@ -82,7 +82,10 @@ fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
     env.run_until_idle();
     let mut replies = [one, other].map(|client| env.take_replies(client));
     replies.sort();
-    assert!(replies == [bulk(&text), format!("-{OOM_ERROR}\r\n")]);
+    assert!(
+        replies == [bulk(&text), format!("-{OOM_ERROR}\r\n")],
+        "they differ, and are too long to show"
+    );
     assert_eq!(env.gateway.cx.pool.used(Part::Long), 0);
 }
 
@@ -144,7 +147,10 @@ fn a_long_reply_is_sent_in_chunks_as_the_client_reads() {
     env.run_until_idle();
     replies += &env.take_replies(client);
     assert!(replies.len() <= 2 * MIB && env.closed.is_empty(), "{} bytes", replies.len());
-    assert!(replies + &env.read_all(client) == bulk(&text) + "+PONG\r\n+OK\r\n");
+    assert!(
+        replies + &env.read_all(client) == bulk(&text) + "+PONG\r\n+OK\r\n",
+        "they differ, and are too long to show"
+    );
     assert_eq!((env.closed.len(), env.gateway.cx.pool.used(Part::Long)), (1, 0));
 }
 

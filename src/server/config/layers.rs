@@ -241,7 +241,7 @@ fn unknown_variable_warning(name: &str, text: &str) -> Option<String> {
     let variables: Vec<String> = SETTINGS.iter().map(Setting::env_variable).collect();
     let near = || closest_name(name, variables.iter().map(String::as_str)).map(str::to_owned);
     let hint = find_setting(rest).or_else(keyed).map(Setting::env_variable).or_else(near);
-    let hint = hint.map(|known| format!("; did you mean {known}?")).unwrap_or_default();
+    let hint = hint.map_or_default(|known| format!("; did you mean {known}?"));
     Some(format!("environment variable {name} is no setting and is ignored{hint}"))
 }
 
@@ -306,7 +306,7 @@ mod tests {
         layers.add_file(Path::new("x.toml"), "[node]\nid = 2\n[reactor]\nsmp = 2").expect("valid");
         assert_eq!(layers.get("node.id").text, "2");
         let variable = ("SUNSTAR_NODE_ID".to_owned(), "n3".to_owned());
-        assert!(layers.add_environment([variable].into_iter()).is_empty());
+        assert_eq!(layers.add_environment([variable].into_iter()), [] as [String; 0]);
         assert_eq!(layers.get("node.id").text, "n3");
         layers.add_command_line_flag(&SETTINGS[setting_index("node.id").expect("known")], "n4");
         let given = layers.get("node.id");

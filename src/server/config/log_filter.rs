@@ -17,7 +17,7 @@ pub(crate) fn parse_filter(text: &str) -> Result<EnvFilter, String> {
         if !is_module && !part.contains('[') && level.parse::<LevelFilter>().is_err() {
             let near = closest_name(&level.to_ascii_lowercase(), LEVELS.into_iter())
                 .filter(|known| level.to_ascii_lowercase().starts_with(&known[..1]));
-            let hint = near.map(|known| format!("; did you mean `{known}`?")).unwrap_or_default();
+            let hint = near.map_or_default(|known| format!("; did you mean `{known}`?"));
             return Err(format!(
                 "`{level}` is no level: write error, warn, info, debug or trace{hint}"
             ));

@@ -170,7 +170,7 @@ fn an_initial_node_advertises_new_addresses_and_keeps_its_cluster() {
             [first, &[first, more].concat()].map(|it| parse_flags(it).expect("valid"));
         assert_eq!(expect_initial(&before).identity_hash, expect_initial(&after).identity_hash);
         let own = after.settings.node.advertised;
-        own.map(|it| format!("{}/{}", it.peer_address, it.client_address)).unwrap_or_default()
+        own.map_or_default(|it| format!("{}/{}", it.peer_address, it.client_address))
     };
     let opened = [("network.client_addr", "10.0.0.1:2"), ("network.peer_addr", "0.0.0.0:1")];
     let named = [("network.client_addr", "0.0.0.0:2"), ("cluster.join_as", "d:1/d:2")];
@@ -257,7 +257,7 @@ fn several_redis_listeners_are_accepted() {
         parse_flags(&[two, ("resp.advertised_addr", "in:6379,out:6380")]).expect("one each");
     assert_eq!(config.settings.resp_addr.len(), 2);
     assert_eq!(config.settings.resp_advertised, ["in:6379", "out:6380"]);
-    assert!(parse_flags(&[]).expect("valid").settings.resp_addr.is_empty());
+    assert_eq!(parse_flags(&[]).expect("valid").settings.resp_addr, [] as [SocketAddr; 0]);
     parse_flags(&[two, ("resp.advertised_addr", "in:6379")]).expect_err("one address for two");
 }
 

@@ -113,7 +113,7 @@ impl<T, P: SettingType<T>> SettingType<Option<T>> for Optional<P> {
     }
 
     fn print(&self, value: &Option<T>) -> String {
-        value.as_ref().map(|value| self.0.print(value)).unwrap_or_default()
+        value.as_ref().map_or_default(|value| self.0.print(value))
     }
 }
 

@@ -194,7 +194,7 @@ impl HealthCommand {
             let response = http::get(address, "/overview", OVERVIEW_TIMEOUT).ok()?;
             serde_json::from_slice::<Overview>(&response.body).ok()
         };
-        self.master.candidates().into_iter().find_map(ask).map(|it| it.problems).unwrap_or_default()
+        self.master.candidates().into_iter().find_map(ask).map_or_default(|it| it.problems)
     }
 
     /// Adds the status of each node in `--admin-addr`, and the problems that it shows.

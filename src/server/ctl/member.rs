@@ -121,8 +121,7 @@ fn replacement_table(replacement: &ReplacementProgress) -> String {
             ReplacementStep::Done => "done",
         };
         let problem = group.trouble.as_ref();
-        let reason =
-            problem.map(|it| format!(": {}; {}", it.message, it.remedy)).unwrap_or_default();
+        let reason = problem.map_or_default(|it| format!(": {}; {}", it.message, it.remedy));
         writeln!(text, "{:<4}  {step}{reason}", group.group.to_string()).expect("strings take all");
     }
     text

@@ -119,7 +119,7 @@ pub(super) fn header_row(texts: &[&str]) -> Vec<String> {
 fn nodes_table(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
     let headings = ["NODE", "UP", "STATE", "REPLICAS", "TO LEAD", "CLIENT ADDRESS", "PEER ADDRESS"];
     let mut rows = vec![header_row(&headings)];
-    let policy = view.outlook.as_ref().map(|it| it.policy.clone()).unwrap_or_default();
+    let policy = view.outlook.as_ref().map_or_default(|it| it.policy.clone());
     for NodePlacement { node, client_address, peer_address, draining } in &view.nodes {
         let hosted = all_groups(view).filter(|group| group.members.contains(node));
         let to_lead = all_groups(view).filter(|group| preferred_leaders(group).contains(node));

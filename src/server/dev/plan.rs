@@ -202,7 +202,7 @@ fn config_text(
     let (smp, auto_placement) = (smp.unwrap_or(1), groups.is_none());
     // Always write the group count to the file, so that the nodes need not query each other for it.
     let groups = groups.unwrap_or(smp * nodes.len() as u64);
-    let lanes = lanes.map(|lanes| format!("lanes = {lanes}\n")).unwrap_or_default();
+    let lanes = lanes.map_or_default(|lanes| format!("lanes = {lanes}\n"));
     let data_dir = toml::Value::String(folder.join(node.id.to_string()).display().to_string());
     format!(
         "# Written by `sunstar dev`.\n\

@@ -26,7 +26,7 @@ impl Libraries {
     /// # Errors
     /// If it is unknown or its payload cannot be read.
     pub(super) fn apply_command(&mut self, command: &[Vec<u8>]) -> Result<(), SkippedItem> {
-        let action = command.get(1).map(|it| it.to_ascii_uppercase()).unwrap_or_default();
+        let action = command.get(1).map_or_default(|it| it.to_ascii_uppercase());
         match (&action[..], command) {
             (b"LOAD", [_, _, .., code]) => self.add(code.clone()),
             (b"DELETE", [_, _, name]) => _ = self.0.remove(name),

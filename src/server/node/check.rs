@@ -74,8 +74,7 @@ fn check_cpus(config: &NodeConfig, machine: &MachineResources) -> Finding {
     } else {
         format!("pinned to CPUs {}", cpu_list::format(&cpuset[..cores]))
     };
-    let quota =
-        machine.cpu_quota.map(|quota| format!(", cgroup quota {quota}")).unwrap_or_default();
+    let quota = machine.cpu_quota.map_or_default(|quota| format!(", cgroup quota {quota}"));
     let available = machine.cpu_quota.map_or(cpuset.len(), |quota| quota.min(cpuset.len()));
     Finding::ok("cpus", format!("--smp {cores}, {placement}{quota}")).warn_if(
         cores > available,

@@ -130,8 +130,7 @@ impl Disk {
     /// As for `recover`, and if the disk is blank.
     pub fn dry_run_recovery(&self) -> Result<(Superblock, Vec<Recovered>), OpenError> {
         let superblock = self.superblock()?.ok_or(SuperblockError::Blank)?;
-        let layout =
-            self.files_by_layout.get(&superblock.generation).map(Vec::as_slice).unwrap_or_default();
+        let layout = self.files_by_layout.get(&superblock.generation).map_or_default(Vec::as_slice);
         let cores = (0..superblock.core_count).map(CoreId).map(|core| {
             let files = layout.get(usize::from(core.0)).ok_or(OpenError::CoreMissing(core))?;
             let recovered = recover_core(core, &files.volume, superblock.log_config(core));

@@ -88,7 +88,7 @@ impl Run<'_, '_> {
     /// Checks the outcomes of the requests that an active native-protocol client sent to test resource limits.
     pub(super) fn check_native_limit_tests(&mut self, client: u64) -> Result<(), Failure> {
         let client = self.clients.get_mut(&client).filter(|client| client.generates_commands);
-        for (number, outcome) in client.map(Client::take_limit_test_outcomes).unwrap_or_default() {
+        for (number, outcome) in client.map_or_default(Client::take_limit_test_outcomes) {
             match (number, outcome) {
                 (OPEN_SESSION_REQUEST_ID, LimitTestOutcome::Reply(Reply::Bulk(token))) => {
                     let token = token.escape_ascii().to_string();

@@ -183,7 +183,7 @@ impl KeyCursor<'_> {
     /// Edits the key's collection, or a new one if the key holds none of this type. Keeps the key's expiry.
     pub fn edit<T>(&mut self, kind: Kind, edit: impl FnOnce(&mut Collection<'_>) -> T) -> T {
         let existing = self.entry().filter(|entry| entry.kind() == Some(kind));
-        let mut meta = existing.map(Entry::meta).unwrap_or_default();
+        let mut meta = existing.map_or_default(Entry::meta);
         meta.version = self.tables.log_context.key_version;
         if existing.and_then(Entry::as_large_collection).is_some() {
             let (mut edit, mut result) = (Some(edit), None);

@@ -59,7 +59,10 @@ fn a_string_its_clones_and_its_copies_match_a_vector() {
                 let rebuilt = LongString::from_bytes(&model);
                 assert_eq!(rebuilt.hash(), string.hash(), "{seed} {step}");
                 let encode = |it: &LongString| it.encode_next_part(None, 0, usize::MAX);
-                assert!(encode(&rebuilt) == encode(&string));
+                assert!(
+                    encode(&rebuilt) == encode(&string),
+                    "they differ, and are too long to show"
+                );
                 earlier = (string.clone(), model.clone());
             }
         }

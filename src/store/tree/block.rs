@@ -440,7 +440,7 @@ impl SortKeyEncoding {
     fn new(first: u64, spread: u64, shift: u32, headroom: SortKeyEncodingSlack) -> Self {
         let steps = spread >> shift;
         let spare = if headroom == SortKeyEncodingSlack::ExtraQuarter { steps / 4 } else { 0 };
-        let width = (u64::BITS - steps.saturating_add(spare).leading_zeros()).div_ceil(8);
+        let width = steps.saturating_add(spare).bit_width().div_ceil(8);
         let [shift, width] = [shift, width].map(|it| u8::try_from(it).expect("it is below 64"));
         let code = Self { base_sort_key: first, delta_shift_bits: shift, width };
         let below = ((code.encodable_key_delta_max() - steps) / 2).min(first >> shift);

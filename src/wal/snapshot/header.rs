@@ -100,13 +100,13 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
     if crc32c(&header[CRC_INPUT_START..]) != u32_at(header, AT_CRC) {
         return Err(SnapshotError::Damaged { offset: 0 });
     }
-    let mut nodes =
-        header[HEADER_BYTES..nodes_end].chunks_exact(ALIGNMENT).map(|node| NodeId(u64_at(node, 0)));
+    let (words, _) = header[HEADER_BYTES..nodes_end].as_chunks::<ALIGNMENT>();
+    let mut nodes = words.iter().map(|node| NodeId(u64_at(node, 0)));
     let [voters, old_voters, learners, voters_next] =
         counts.map(|count| nodes.by_ref().take(count).collect());
-    let pairs = header[HEADER_BYTES + members * ALIGNMENT..nodes_end].chunks_exact(2 * ALIGNMENT);
+    let pairs = words[members..].as_chunks().0.iter();
     let incarnations =
-        pairs.map(|pair| (NodeId(u64_at(pair, 0)), Incarnation(u64_at(pair, ALIGNMENT)))).collect();
+        pairs.map(|[node, disk]| (NodeId(u64_at(node, 0)), Incarnation(u64_at(disk, 0)))).collect();
     let header = SnapshotHeader {
         creator: LogOwner {
             cluster: ClusterId(u64_at(header, AT_CLUSTER)),

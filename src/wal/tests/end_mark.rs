@@ -105,7 +105,7 @@ fn neither_a_lost_closing_batch_nor_an_old_mark_is_damage() {
     assert_eq!(wal.restart()[&G1].loss_kind(), None);
     // Simulate an older program that recycles every segment without updating the end mark.
     wal.append_and_trim(G1, last + 1..last + 80, 0);
-    assert!(wal.recover().damage.is_empty());
+    assert_eq!(wal.recover().damage, []);
 }
 
 #[test]

@@ -482,7 +482,7 @@ fn a_full_disk_heals_by_snapshots_alone() {
         }
         index += 1;
     };
-    assert!(wal.writes.is_empty());
+    assert_eq!(wal.writes.len(), 0);
     wal.log.trim(G1, Index(number - 1));
     assert_eq!(wal.log.seal_batch(&mut wal.writes), None, "only tells what was given up");
     wal.perform_writes();

@@ -10,7 +10,7 @@ use crate::movement::Order;
 #[inline]
 pub fn encode_entry_kind(kind: EntryKind, payload: &[u8]) -> u8 {
     let raised =
-        Some(payload).filter(|_| kind == EntryKind::Command).and_then(Order::new_cluster_version);
+        (kind == EntryKind::Command).then_some(payload).and_then(Order::new_cluster_version);
     raised.map_or(entry_kind_number(kind), upgrade_entry_kind)
 }
 

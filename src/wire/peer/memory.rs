@@ -209,7 +209,7 @@ impl<'a> MemoryMessage<'a> {
                 unsure: table.unsure(),
                 evictable: table.evictable(),
                 spared: table.spared(),
-                ranks: table.ranks().map(|ranks| ranks.bytes()).unwrap_or_default(),
+                ranks: table.ranks().map_or_default(|ranks| ranks.bytes()),
             },
             Topic::Evict => Self::Evict { bytes, data: table.data(), coldness_min: least },
             Topic::Trim => Self::Trim { bytes_max: bytes },

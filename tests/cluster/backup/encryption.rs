@@ -75,7 +75,10 @@ fn an_encrypted_backup_is_continued_with_a_new_key_restored_and_exported() {
 
     assert_eq!([redis.ask("FLUSHALL"), redis.ask("ACL DELUSER app")], ["+OK", ":1"]);
     cluster.ctl().done(&["restore", to, both, "--max-scratch=1MiB"]);
-    assert!(client.get(b"second").unwrap().value == Some(value));
+    assert!(
+        client.get(b"second").unwrap().value == Some(value),
+        "they differ, and are too long to show"
+    );
     assert_eq!(redis.ask("AUTH app secret"), "+OK");
     let exported = sunstar(["export", rdb, "--backup", to, both]);
     assert!(String::from_utf8_lossy(&exported.stdout).contains(": 2 keys"), "{exported:?}");

@@ -61,7 +61,10 @@ fn long_commands_need_the_same_rights_and_pieces_are_their_users() {
     });
     let (value, denied) = (vec![7; 4 << 20], Err(ClientError::Rejected(Rejection::Denied)));
     app.put(b"app:1", &value).unwrap();
-    assert!(app.get(b"app:1").unwrap().value == Some(value.clone()));
+    assert!(
+        app.get(b"app:1").unwrap().value == Some(value.clone()),
+        "they differ, and are too long to show"
+    );
     for length in [2 << 20, 4 << 20] {
         assert_eq!(other.put(b"app:1", &value[..length]).map(drop), denied);
         assert_eq!(other.append(b"app:1", &value[..length]).map(drop), denied);

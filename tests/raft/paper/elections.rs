@@ -22,7 +22,7 @@ fn one_leads_and_the_others_follow() {
 fn followers_issue_no_requests() {
     let mut group = Group::of(3).led_by(1);
     group.world.step(1, sunstar_raft::Input::Tick);
-    assert!(group.take_in_flight().is_empty());
+    assert_eq!(group.take_in_flight(), []);
 }
 
 /// 5.1: "Current terms are exchanged whenever servers communicate; if one server's current term is

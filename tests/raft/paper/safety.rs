@@ -82,8 +82,8 @@ fn term_vote_and_log_survive_a_crash() {
 fn answers_wait_for_stable_storage() {
     let mut group = Group::of(3);
     group.world.nodes[0].disk_held = true;
-    assert!(group.send(2, 1, 3, vote((0, 0))).is_empty());
-    assert!(group.send(3, 1, 4, append((0, 0), &[4], 0)).is_empty());
+    assert_eq!(group.send(2, 1, 3, vote((0, 0))), []);
+    assert_eq!(group.send(3, 1, 4, append((0, 0), &[4], 0)), []);
     while group.world.complete_write(0) {}
     assert_eq!(group.take_in_flight().len(), 2);
 }

@@ -32,7 +32,7 @@ fn a_follower_whose_next_entry_is_discarded_gets_a_snapshot() {
     group.settle_with_snapshots();
     group.run(500);
     assert_eq!(group.applied(3), 6);
-    assert!(group.world.laws.tally.get("snapshots installed") == 1);
+    assert_eq!(group.world.laws.tally.get("snapshots installed"), 1);
 }
 
 /// 7: "Raft also includes […] metadata in the snapshot: the last included index […] and the last
@@ -104,5 +104,5 @@ fn a_deposed_leader_confirms_no_read() {
     let at = group.at(1);
     assert!(group.world.read(at, 7).is_some_and(|result| result.is_ok()));
     group.run(5_000);
-    assert!(group.world.nodes[at].reads.is_empty());
+    assert_eq!(group.world.nodes[at].reads, []);
 }

@@ -220,7 +220,7 @@ fn a_survey_waits_for_a_pipeline_that_has_begun_to_take_effect() {
         gateways.say_briefly(writer, WRITES);
         assert_eq!(gateways.say_briefly(reader, survey), "");
         gateways.settle_without_loss();
-        assert!(!gateways.heard(reader).is_empty());
+        assert_ne!(gateways.heard(reader), "");
     }
 }
 

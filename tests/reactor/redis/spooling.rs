@@ -166,7 +166,7 @@ fn a_full_pool_reads_little_behind_a_command_that_may_block() {
         read_socket(&mut gateways, worker, &mut unsent, 64 << 10);
         gateways.pass(1);
     }
-    assert!(unsent.is_empty());
+    assert_eq!(unsent, b"");
     drop(crowd);
     gateways.first.input_ended(worker, gateways.cluster.now);
     gateways.pass(100);

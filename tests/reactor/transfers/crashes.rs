@@ -40,7 +40,7 @@ impl Scene {
         scene.builder.finish(&mut request);
         scene.deliver(PeerCore { node: N3, core: CoreId(0) }, &request);
         scene.run_rounds(5);
-        assert!(!scene.snapshot.is_empty());
+        assert_ne!(scene.snapshot, [] as [u8; 0]);
 
         for write in 1..=LATER_WRITES {
             // Only `N3` can help to commit the last one.

@@ -63,7 +63,10 @@ fn the_long_reply_of_a_collection_takes_one_round_trip_at_the_leader() {
     let client = bench.connect(LEADER);
     bench.call(client, &[&["RPUSH", "list"][..], &[element.as_str(); 64]].concat());
     let (reply, took) = bench.call(client, &["LRANGE", "list", "0", "-1"]);
-    assert!(reply == Reply::Array(vec![Reply::Bulk(element.into_bytes()); 64]));
+    assert!(
+        reply == Reply::Array(vec![Reply::Bulk(element.into_bytes()); 64]),
+        "they differ, and are too long to show"
+    );
     assert_round_trips("LRANGE", took, 1);
 }
 

@@ -174,7 +174,7 @@ impl Client {
         }
         let is_ok = self.history[first..].iter().all(|it| it.outcome == Outcome::Ok);
         // The client occasionally changes nodes, so that a list is accessed through all combinations of nodes.
-        self.connection = Some(connection).filter(|_| is_ok && self.random.u8(..50) > 0);
+        self.connection = (is_ok && self.random.u8(..50) > 0).then_some(connection);
         is_ok
     }
 
@@ -198,9 +198,8 @@ fn exchange(
         Form::Pipeline => each.collect(),
         Form::Multi => each.chain([words(&["EXEC"])]).collect(),
         Form::Script => {
-            let pair = |(key, value): &Access| {
-                [key.clone(), value.map(|it| it.to_string()).unwrap_or_default()]
-            };
+            let pair =
+                |(key, value): &Access| [key.clone(), value.map_or_default(|it| it.to_string())];
             let mut command = words(&["EVAL", SCRIPT, "0"]);
             command.extend(accesses.iter().flat_map(pair));
             vec![command]

@@ -1,5 +1,5 @@
 # Build from the root of the repository: see docs/install.md.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 ARG SUNSTAR_COMMIT
 WORKDIR /source
 COPY . .

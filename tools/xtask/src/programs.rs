@@ -34,9 +34,9 @@ pub(crate) const CARGO_MACHETE: Conda = Conda {
 };
 pub(crate) const NODE: Conda = Conda {
     name: "node",
-    package: "nodejs=22",
-    is_suitable: |text| version(text) >= (20, 19),
-    remedy: "install Node.js 20.19 or later, with npm",
+    package: "nodejs=26",
+    is_suitable: |text| version(text) >= (26, 0),
+    remedy: "install Node.js 26 or later, with npm",
 };
 pub(crate) const RCLONE: Conda = Conda {
     name: "rclone",

@@ -52,7 +52,7 @@ pub(crate) fn lint(context: &Context) -> Result<()> {
 
 fn python(context: &Context, files: &[&str]) -> Result<()> {
     let shell = &context.shell;
-    let python = programs::python(context, "lints", &["ruff==0.17.8", "mypy==2.5.0"])?;
+    let python = programs::python(context, "lints", &["ruff==0.17.9", "mypy==2.5.0"])?;
     let planted = Planted { name: "planted.py", text: "import os\n", rule: "F401" };
     let ruff = || cmd!(shell, "{python} -m ruff check --no-cache --config .ruff.toml");
     check(context, ruff, &planted, &[files.to_vec()])?;

@@ -109,7 +109,7 @@ fn undo_move(space: &mut Keyspace<'_>, args: Args<'_>, elements: &[&[u8]]) -> bo
 /// Puts popped members back. A member that was added again meanwhile keeps its newer score.
 fn push_back_to_sorted_set(space: &mut Keyspace<'_>, key: &[u8], pairs: &[&[u8]]) -> bool {
     let mut command = vec![b"ZADD", key, b"NX"];
-    command.extend(pairs.chunks_exact(2).flat_map(|pair| [pair[1], pair[0]]));
+    command.extend(pairs.as_chunks().0.iter().flat_map(|&[first, second]| [second, first]));
     space.run_command(&command, &mut Reply::default()).is_ok()
 }
 

@@ -120,11 +120,8 @@ pub(super) fn release_reserved_keys(
         while let Some(lock) =
             leases::find_by_owner(space.tables(), slot, LockKind::Reserved, owner_id(name))
         {
-            let value = space
-                .tables()
-                .lock_record(lock)
-                .map(|it| it.short_value().to_vec())
-                .unwrap_or_default();
+            let value =
+                space.tables().lock_record(lock).map_or_default(|it| it.short_value().to_vec());
             let (record, has_stopped_line) =
                 (lock.name.clone(), lock.keys.iter().any(|it| it.is_exclusive()));
             leases::remove_lock(space.tables_mut(), slot, &record);

@@ -211,7 +211,7 @@ impl MultiClientPop<'_> {
         let Some(command) = command.as_deref() else { return Ok(false) };
         let Some(pop) = BlockingPop::parse(space, command) else { return Ok(false) };
         let join_request = JoinTxnRequest::read(&waiter.encoded_join_txn_request);
-        let earlier = join_request.map(|it| it.keys_before_ready_key).unwrap_or_default();
+        let earlier = join_request.map_or_default(|it| it.keys_before_ready_key);
         if (pop.source, pop.database)
             != (self.first_client_pop.source, self.first_client_pop.database)
             || !pop.preceding_keys.is_empty()

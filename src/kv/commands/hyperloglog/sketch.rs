@@ -120,6 +120,7 @@ impl<'a> Sketch<'a> {
         let zeros = all - f64::from(histogram.iter().sum::<u16>());
         let saturated = all * tau(1.0 - f64::from(histogram[RANK_BITS + 1]) / all);
         let between = histogram[1..=RANK_BITS].iter().rev();
+        #[expect(clippy::manual_midpoint, reason = "every release must round this alike")]
         let sum = between.fold(saturated, |sum, &count| (sum + f64::from(count)) * 0.5);
         libm::round(ALPHA * all * all / (sum + all * sigma(zeros / all))) as i64
     }

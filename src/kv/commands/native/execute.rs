@@ -210,7 +210,7 @@ mod tests {
         let (done, failed) = ((Status::Ok, 0), (Status::CompareFailed, 0));
         let appended = (Status::Ok, (1 << 20) + 1);
         assert_eq!(outcomes, [done, appended, (Status::NotANumber, 0), failed, failed, done]);
-        assert!(stored == Some(other));
+        assert!(stored == Some(other), "they differ, and are too long to show");
     }
 
     #[test]

@@ -101,7 +101,7 @@ fn a_locked_batch_takes_the_direct_path_only_for_its_own_keys() {
     host.call_slot(slot(), &encode_lock_call(1, &["{t}a"]));
     host.call_slot(slot(), &encode_lock_call(2, &["{t}b"]));
     let mut is_direct = |nonce: Option<u64>, key| {
-        let head = nonce.map(|it| Step::Within.of_claim(it)).unwrap_or_default();
+        let head = nonce.map_or_default(|it| Step::Within.of_claim(it));
         let call = [head, call_of(["SET", key, "v"])].concat();
         try_execute(host.machine.tables_mut(), slot(), &call).is_some()
     };

@@ -194,7 +194,7 @@ fn a_key_that_is_due_is_listed_until_its_event() {
     }
     reader.catch_up(&host);
     host.pass_time_only(10);
-    assert!(reader.catch_up(&host).is_empty());
+    assert_eq!(reader.catch_up(&host), [] as [String; 0]);
     host.apply_in_entry(None, call_op(&encode("SET {t}:a 2 NX")));
     let expected = ["expired {t}:a, set {t}:a string 2", "expired {t}:b, set {t}:h hash _"];
     assert_eq!(reader.catch_up(&host), expected);
@@ -374,7 +374,7 @@ fn a_feed_moves_with_its_slot() {
     target.machine.end_entry();
     reader.assert_events(&mut target, "DEL {t}:a => set {t}:a string 1; del {t}:a");
     host.machine.drop_slot(slot(), freeze).unwrap();
-    assert!(host.machine.tables().feeds_in(slot()).is_empty());
+    assert_eq!(host.machine.tables().feeds_in(slot()), []);
 }
 
 #[test]
@@ -429,7 +429,7 @@ fn a_waiting_reader_gets_all_revisions_of_an_entry_and_can_ask_again() {
     };
     assert!(wait(&mut host, "START", &reader).starts_with("+WAITING"));
     host.send("SET {t}other 1");
-    assert!(host.wake_feed_readers().is_empty());
+    assert_eq!(host.wake_feed_readers(), [] as [Vec<u8>; 0]);
     host.send("SET {t}:a 1 PX 100");
     host.apply_in_entry(None, call_op(&encode("XADD {t}: * f v")));
     let woken = host.wake_feed_readers().concat();

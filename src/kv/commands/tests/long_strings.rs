@@ -132,7 +132,10 @@ fn commands_work_on_long_strings() {
     );
     let value = "v".repeat(VALUE_MAX + 1);
     assert_eq!(host.call(&["SET", "{t}v", &value]), "+OK");
-    assert!(host.clone_via_snapshot().send("GETDEL {t}v") == format!("$1048577 {value}"));
+    assert!(
+        host.clone_via_snapshot().send("GETDEL {t}v") == format!("$1048577 {value}"),
+        "they differ, and are too long to show"
+    );
     host.machine
         .read_keys([&b"{t}v"[..]].into_iter(), |it| assert_eq!(it, Err(Status::ValueTooLarge)));
     let call = call_of(["APPEND", "{t}last", "x"]);

@@ -62,7 +62,7 @@ fn a_response_matches_one_request_to_its_leader() {
     let mut output = Output::default();
     forwarding.abandon_requests_to(NodeId(2), &mut output);
     forwarding.expire_requests(Time(5), &mut output);
-    assert!(output.outcomes.is_empty());
+    assert_eq!(output.outcomes, []);
     forwarding.abandon_requests_to(NodeId(3), &mut output);
     assert_eq!(output.outcomes, [(2, Outcome::Unknown)]);
     assert!(forwarding.take_waiter(NodeId(3), second).is_none());

@@ -199,7 +199,7 @@ impl Group {
             },
             GroupRequest::Metrics(done) => {
                 let pending_bytes = (commands.bytes() + reads.bytes()) as u64;
-                let own = self.stage.replica().map(|it| it.metrics(context)).unwrap_or_default();
+                let own = self.stage.replica().map_or_default(|it| it.metrics(context));
                 done(Ok(Metrics { pending_bytes, host: context.metrics(), ..own }));
             }
             GroupRequest::Subscribe(events) => {

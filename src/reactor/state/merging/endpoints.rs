@@ -110,7 +110,7 @@ impl LaneReader {
     /// Removes and returns the client requests that wait for the lane's entry at `index`, as it is being applied.
     pub(crate) fn take_entry_waiters(&mut self, index: Index) -> Vec<Waiter> {
         let found = self.waiters.pop_front_if(|(first, _)| *first == index);
-        found.map(|(_, waiting)| waiting).unwrap_or_default()
+        found.map_or_default(|(_, waiting)| waiting)
     }
 
     /// Removes and returns the clients waiting for entries up to `index`, which this node will never apply.

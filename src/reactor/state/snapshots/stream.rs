@@ -238,7 +238,7 @@ fn build_header(
         learners,
         voters_next,
         incarnations,
-        lane_positions: cut.map(Cut::encode).unwrap_or_default(),
+        lane_positions: cut.map_or_default(Cut::encode),
     }
 }
 

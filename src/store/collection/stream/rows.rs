@@ -110,7 +110,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
     fn load_block(self, stream: &Collection<'_>, key: [u64; K]) -> RowBlock<K, N> {
         let found =
             self.section.records_from(stream, key.map(u64::to_be_bytes).as_flattened()).next();
-        let (name, value) = found.map(|it| (it.name, it.value)).unwrap_or_default();
+        let (name, value) = found.map_or_default(|it| (it.name, it.value));
         let word =
             |at: usize| name.as_chunks().0.get(at).map_or(MAX_KEY, |it| u64::from_be_bytes(*it));
         let (upper_key_bound, mut rows) = (std::array::from_fn(word), value);

@@ -41,7 +41,7 @@ mod tests {
         let changelog = "## 2\n### Interfaces that break\n- `a` and `--b`\n### Fixed\n- `c`\n\
                          ## 1 (commit one)\n### Interfaces that break\n- `d`\n";
         assert_eq!(announced_breaks(changelog, "one"), ["a", "--b"]);
-        assert!(announced_breaks(changelog, "unknown").is_empty());
+        assert_eq!(announced_breaks(changelog, "unknown"), [] as [&str; 0]);
     }
 
     #[test]

@@ -163,7 +163,7 @@ mod tests {
     fn a_lost_transfer_and_half_of_one_are_reported() {
         let mut bank = Bank { counts: [0; CLIENTS], balances: [OPENING_BALANCE; ACCOUNTS] };
         let unanswered = [[0; CLIENTS], [1; CLIENTS]];
-        assert!(bank.audit("now", &unanswered).is_empty());
+        assert_eq!(bank.audit("now", &unanswered), [] as [String; 0]);
         assert_eq!(bank.audit("now", &[[1; CLIENTS]; 2]).len(), CLIENTS);
         bank.counts[3] = 1;
         assert_eq!(bank.audit("now", &unanswered).len(), 1);

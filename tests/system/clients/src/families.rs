@@ -62,7 +62,7 @@ impl Stage {
     }
 
     fn leaders(&self) -> Leaders {
-        self.witness.map(Leaders::known_at).unwrap_or_default()
+        self.witness.map_or_default(Leaders::known_at)
     }
 
     fn now(&self) -> Act {

@@ -131,7 +131,7 @@ fn exception(case: &Case<'_>) -> Option<Exception> {
 
 /// The word at `position` in lower case; empty if there is none.
 fn lower(line: &[Vec<u8>], position: usize) -> String {
-    line.get(position).map(|word| String::from_utf8_lossy(word).to_lowercase()).unwrap_or_default()
+    line.get(position).map_or_default(|word| String::from_utf8_lossy(word).to_lowercase())
 }
 
 /// `DBSIZE`, `KEYS` and `SCAN`, against the keys that Redis has and that are not due.

@@ -35,7 +35,7 @@ impl Rollout {
     pub(crate) fn replace(&mut self, number: usize, program: &Path, version_max: Option<u8>) {
         self.restart(number, program, version_max);
         self.await_leaders();
-        let held = version_max.map(|it| format!(", held at version {it}")).unwrap_or_default();
+        let held = version_max.map_or_default(|it| format!(", held at version {it}"));
         println!("n{number} runs {}{held}", program.display());
     }
 

@@ -157,7 +157,7 @@ fn a_silent_group_does_not_affect_other_groups() {
     world.cluster.mute.insert(GroupId(1));
     let (silent, healthy): (Vec<_>, Vec<_>) =
         (0..KEY_COUNT).map(key).partition(|key| Slot::of_key(key).number() < SLOT_COUNT / 12);
-    assert!(!silent.is_empty());
+    assert_ne!(silent, [] as [Vec<u8>; 0]);
     for (ticket, key) in (1_000..).zip(&silent) {
         world.submit(ticket, Command::Append { key, value: b"y" });
     }

@@ -228,7 +228,7 @@ fn run_transaction(
 ) -> Option<Vec<u8>> {
     let mut transaction =
         Transaction { since: 2, nonce: NONCE, home, fence: NO_FENCE, lease_ms: 100, joins: 0 };
-    let range_starts = ranges.map(|ranges| call_of([RUNS, &ranges.to_bytes()])).unwrap_or_default();
+    let range_starts = ranges.map_or_default(|ranges| call_of([RUNS, &ranges.to_bytes()]));
     let (mut receipts, mut prepared) = (BTreeMap::new(), Vec::new());
     let mut decide = || {
         for round in 0..ROUNDS_MAX {

@@ -127,9 +127,6 @@ impl Host<Vec<u8>> for TestGateway {
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> MessagesBySlot {
-        self.rehearsal
-            .as_mut()
-            .map(|it| it.take_release_requests(has_committed))
-            .unwrap_or_default()
+        self.rehearsal.as_mut().map_or_default(|it| it.take_release_requests(has_committed))
     }
 }

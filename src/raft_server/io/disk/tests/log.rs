@@ -24,7 +24,10 @@ fn one_write_of_maximal_entries_can_span_segments() {
         write(&storage, GROUP, records.clone()).await;
         close_storage(storage).await;
         // Reopening with other options works, because the marker file stores the segment size.
-        assert!(recover_log(path).await == replay_records(records));
+        assert!(
+            recover_log(path).await == replay_records(records),
+            "they differ, and are too long to show"
+        );
     });
 }
 

@@ -347,7 +347,7 @@ fn start_frame_execution(
         let mut command_answers = Vec::with_capacity(if is_awaited { batch.len() } else { 0 });
         let mut deduplicated_count = 0;
         let call = batch.operations().find(|it| it.kind == OperationKind::Call);
-        let terms = call.map(|call| call.expected).unwrap_or_default();
+        let terms = call.map_or_default(|call| call.expected);
         let session_result =
             execute_writes(machine, &batch, terms, first, &skipped, |_, answer| {
                 deduplicated_count += u64::from(answer.is_duplicate);

@@ -92,8 +92,7 @@ impl Follower<'_> {
                         detector.missed_write_risk_since(&copied.missed_event_detector)
                 {
                     copied.may_have_missed_writes = true;
-                    let warning =
-                        Some(doubt.as_str()).filter(|_| goal == PhaseOnceCaughtUp::Following);
+                    let warning = (goal == PhaseOnceCaughtUp::Following).then_some(doubt.as_str());
                     self.warn_of_missed_events(warning);
                 }
                 copied.lowest_phase = goal.min(copied.lowest_phase);

@@ -152,7 +152,7 @@ fn keep(
     };
     let mut damage = Damage { exposed: entry.sectors, ..Damage::default() };
     let mut keep_superblock = true;
-    for (sector, bytes) in (entry.sector..).zip(data.chunks_exact(SECTOR)) {
+    for (sector, bytes) in (entry.sector..).zip(data.as_chunks::<SECTOR>().0) {
         let decided = whole.unwrap_or_else(|| rng.bool());
         let is_kept = if sector == SUPERBLOCK[1] { keep_superblock } else { decided };
         if sector == SUPERBLOCK[0] {
