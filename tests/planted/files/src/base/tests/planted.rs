@@ -229,7 +229,7 @@ fn suites() -> ([Suite<'static>; 7], Suite<'static>, Suite<'static>) {
     let programs = std::env::var_os("SUNSTAR_SUITES").expect("`cargo xtask planted` sets it");
     let binary = |name: &str| -> PathBuf {
         std::env::split_paths(&programs)
-            .find(|path| path.to_string_lossy().contains(&format!("/deps/{name}-")))
+            .find(|path| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&format!("{name}-"))))
             .unwrap_or_else(|| panic!("{name} was not built"))
     };
     // Backups, and those that try every byte, take long and find nothing that others do not.
