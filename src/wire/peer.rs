@@ -184,12 +184,19 @@ pub struct UsersMessage<'a> {
 }
 
 /// The cluster versions that one core reports to another.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerVersions {
     /// The newest cluster version that the sender's release supports, or its configured maximum.
     pub newest_supported: ClusterVersion,
     /// The highest cluster version that the sender knows to be in force.
     pub in_force: ClusterVersion,
+}
+
+/// What a core of this program reports while it knows no version in force.
+impl Default for PeerVersions {
+    fn default() -> Self {
+        Self { newest_supported: ClusterVersion::NEWEST, in_force: ClusterVersion::FIRST }
+    }
 }
 
 #[cfg(test)]

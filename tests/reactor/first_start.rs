@@ -1,7 +1,7 @@
 //! Tests blank disks: only the first start needs all members, and a wiped disk is never mistaken for a new one.
 
-use sunstar::base::NodeId;
-use sunstar::reactor::PlacementOperation;
+use sunstar::base::{ClusterVersion, NodeId};
+use sunstar::reactor::{GroupStatus, PlacementOperation};
 use sunstar::wire::client::OperationKind;
 
 use super::client::Client;
@@ -47,7 +47,11 @@ fn a_first_start_takes_no_election_timeout() {
         let mut cluster = three_blank_nodes(seed);
         cluster.start_each([N1, N2, N3]);
         // An election timeout would take 100 rounds.
-        forms(&mut cluster, 30);
+        cluster.run_until(50, |it| {
+            let serves = |(_, it): &(_, GroupStatus)| ClusterVersion(it.version).is_served();
+            it.groups().iter().all(serves)
+        });
+        forms(&mut cluster, 1);
         assert_eq!(cluster.leader(G1), Some(N1), "as preferred");
     }
 }

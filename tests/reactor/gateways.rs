@@ -321,8 +321,9 @@ impl Gateways {
         self.keepers.remove(&FIRST);
         self.settings.started_at = self.cluster.now;
         self.first = Gateway::new(self.settings.clone(), view(&self.cluster));
-        self.first
-            .set_rules(self.cluster.reactor(FIRST).cluster_version().map(ClusterVersion::rules));
+        if let Some(version) = self.cluster.reactor(FIRST).cluster_version() {
+            self.first.set_rules(Some(version.rules()));
+        }
         self.first.enable_invalidation_barriers();
         if self.is_atomic {
             self.first.enable_cross_group_txns();

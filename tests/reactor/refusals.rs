@@ -1,6 +1,6 @@
 //! Tests frames that can be served only in part: some are rejected whole, and others are answered per command.
 
-use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence, SessionId};
+use sunstar::base::{ConnectionId, GroupId, Sequence, SessionId};
 use sunstar::wire::client::{
     Operation, OperationKind, Outcome, RequestBuilder, Status, encode_open_session,
 };
@@ -24,11 +24,8 @@ struct Setting {
 }
 
 impl Setting {
-    /// Starts the node. If `older` names it, it stays at the oldest cluster version that is served.
-    fn new(seed: u64, older: Option<NodeId>) -> Self {
+    fn new(seed: u64) -> Self {
         let mut cluster = Cluster::new(1, 2, 256 << 10, seed);
-        cluster.older.extend(older);
-        cluster.restart_blank();
         cluster.await_led(2_000, 2);
         let mut client = Client::open(&mut cluster, 1, G1);
         let keys = ["a", "b", "c"].map(|prefix| key_of(&cluster, G1, prefix));
@@ -88,7 +85,7 @@ impl Setting {
 /// A command that does not grow the state runs, regardless of the other commands in its frame.
 #[test]
 fn without_memory_each_command_has_its_own_fate() {
-    let mut setting = Setting::new(1, None);
+    let mut setting = Setting::new(1);
     setting.cluster.restart_with_memory(1);
     setting.cluster.await_led(2_000, 2);
     let [a, b, _] = setting.keys.clone();
@@ -101,36 +98,10 @@ fn without_memory_each_command_has_its_own_fate() {
     assert_eq!(setting.outcomes(), [(Outcome::Ok, statuses)]);
 }
 
-/// In cluster version 1, a frame that needs memory is rejected whole, including its deletes. Other frames are served.
-#[test]
-fn without_memory_or_allowances_each_frame_has_its_own_fate() {
-    let mut setting = Setting::new(1, Some(N1));
-    setting.cluster.restart_with_memory(1);
-    setting.cluster.await_led(2_000, 2);
-    let [a, b, c] = setting.keys.clone();
-    setting.write(G1, &[(DELETE, &a), (PUT, &b)]);
-    setting.sequence -= 2;
-    setting.write(G1, &[(DELETE, &c)]);
-    setting.read(&[&a, &b, &c]);
-    setting.open_session();
-    setting.write(GroupId(77), &[(PUT, &a)]);
-    setting.sequence -= 1;
-    let outcomes = setting.outcomes();
-    assert_eq!(outcomes[0], (Outcome::MemoryFull, vec![]), "refused whole");
-    assert_eq!(outcomes[1], (Outcome::Ok, vec![Status::Ok]), "deletes make room");
-    assert_eq!(outcomes[2].0, Outcome::Ok);
-    assert_eq!(outcomes[2].1[..2], [Status::Ok; 2], "nothing of the first frame happened");
-    assert_eq!(outcomes[3].0, Outcome::Ok, "without a session nobody could delete");
-    assert_eq!(outcomes[4], (Outcome::WrongGroup, vec![]));
-    setting.read(&[&a, &b, &c]);
-    let after = vec![Status::Ok, Status::Ok, Status::NotFound];
-    assert_eq!(setting.outcomes(), [(Outcome::Ok, after)]);
-}
-
 /// Without room in the log nothing can be written, not even that something is deleted.
 #[test]
 fn without_room_on_the_disk_writes_are_refused_and_reads_are_not() {
-    let mut setting = Setting::new(2, None);
+    let mut setting = Setting::new(2);
     setting.cluster.full.insert(N1);
     let [a, b, _] = setting.keys.clone();
     for _ in 0..1_000 {
@@ -157,7 +128,7 @@ fn without_room_on_the_disk_writes_are_refused_and_reads_are_not() {
 /// A key of another group fails only its own command.
 #[test]
 fn keys_of_another_group_are_answered_one_by_one() {
-    let mut setting = Setting::new(3, None);
+    let mut setting = Setting::new(3);
     let [a, b, _] = setting.keys.clone();
     let foreign = key_of(&setting.cluster, G2, "f");
     setting.write(G1, &[(PUT, &a), (PUT, &foreign), (DELETE, &b)]);

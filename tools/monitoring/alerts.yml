@@ -258,8 +258,8 @@ groups:
         labels:
           severity: notice
         annotations:
-          summary: "A new cluster is adopting its version"
-          description: "Wait a moment, and start all initial nodes. The status page of {{ $labels.instance }} has the details."
+          summary: "A new or upgraded cluster is raising its version"
+          description: "Wait a moment. Start a majority of each group, and all initial nodes of a new cluster. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarCommitStalled
         expr: sunstar_health_problems{rule="commit_stalled"} > 0
         for: 30s

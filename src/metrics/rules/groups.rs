@@ -23,8 +23,8 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 4,
         alert_after: Some("5m"),
-        description: "A new cluster is adopting its version",
-        remedy: "Wait a moment, and start all initial nodes.",
+        description: "A new or upgraded cluster is raising its version",
+        remedy: "Wait a moment. Start a majority of each group, and all initial nodes of a new cluster.",
         check: Check::Readiness(check_initial_version),
     },
     Rule {

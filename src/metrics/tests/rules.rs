@@ -52,7 +52,9 @@ fn rules_trigger_at_their_thresholds() {
         }),
         ("group_recovering", 0, 1, |it, _, flag| first_replica(it).recovering = flag == 1),
         ("replica_quarantined", 0, 1, |it, _, flag| first_replica(it).quarantined = flag == 1),
-        ("version_changing", 0, 1, |it, _, flag| first_replica(it).version -= u8::from(flag == 1)),
+        ("version_changing", 9, 8, |it, _, version| {
+            first_replica(it).version = u8::try_from(version).unwrap();
+        }),
         ("lane_lagging", 3_000_000, 3_001_000, |it, _, lag_us| {
             first_replica(it).lanes.push(LaneStatus { lag_us, ..LaneStatus::default() });
         }),

@@ -197,6 +197,9 @@ impl ShardMasterService {
         let core = &host.core;
         let checks = PlacementChecks { meta_leader, core, group_progress, lost_empty_groups };
         let command = checks.validate_and_build_command(operation)?;
+        if command.is_some() {
+            meta_leader.check_upgraded()?;
+        }
         if command.is_some() && meta_leader.awaits_slots_after_recovery(core) {
             return Err(convert_master_refusal(&Refusal::Recovering));
         }

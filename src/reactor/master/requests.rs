@@ -43,15 +43,12 @@ impl ShardMasterService {
         self.sends_reports |=
             matches!((caller, &request), (AdminCaller::Local(_), MasterRequest::State { .. }));
         let result = match (leader, caller, request) {
-            (Some(i), ..) if !is_read_only && host.replicas[i].awaits_upgrade() => {
-                Err(new_refusal(GroupError::NotReady, "the cluster is raising its version"))
-            }
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
                 self.submit_request(host, now, i, ProposedRequest { caller, operation }, author)
             }
-            (Some(i), _, MasterRequest::SetUsers(table)) => {
-                users.propose(host, now, i, caller, &table)
-            }
+            (Some(i), _, MasterRequest::SetUsers(table)) => host.replicas[i]
+                .check_upgraded()
+                .and_then(|()| users.propose(host, now, i, caller, &table)),
             (Some(_), _, MasterRequest::Attribute { group, author, is_withdrawn }) => {
                 self.leader.record_change_author(now, group, author, is_withdrawn);
                 let view = PlacementView::default();

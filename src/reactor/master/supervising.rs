@@ -30,7 +30,7 @@ impl ShardMasterService {
         state: NodeState,
     ) -> Option<PlanStatus> {
         let replica = &host.replicas[i];
-        let is_ready = replica.shard_master.initial_policy.is_none();
+        let is_ready = !replica.awaits_upgrade() && replica.shard_master.initial_policy.is_none();
         let master = replica.shard_master.master.as_deref().filter(|_| is_ready)?;
         self.leader.supervisor.record_report(now, master.map(), node, state);
         self.plan_repair_or_rebalance(host, now);

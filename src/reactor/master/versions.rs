@@ -35,6 +35,7 @@ use super::map::resend_map_epoch;
 use crate::core::Core;
 use crate::effects::CoreMessage;
 use crate::host::Host;
+use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
 
@@ -108,6 +109,16 @@ impl ShardMasterService {
             && (current.replay_rules().skips_epochs()
                 || self.leader.are_initial_slots_created(map));
         wanted.then_some(Order::Raise { epoch: map.epoch, version })
+    }
+}
+
+impl Replica {
+    /// Refuses an operator's change while the shard master would apply it by old rules.
+    pub(super) fn check_upgraded(&self) -> Result<(), GroupRefusal> {
+        if self.awaits_upgrade() {
+            return Err(new_refusal(GroupError::NotReady, "the cluster is raising its version"));
+        }
+        Ok(())
     }
 }
 

@@ -11,9 +11,8 @@ mod queries;
 mod raft_output;
 pub(crate) mod relocating;
 
-use sunstar_base::{ClusterVersion, Time};
+use sunstar_base::Time;
 use sunstar_raft as raft;
-use sunstar_wire::peer::PeerVersions;
 use sunstar_wire::retries::Timeout;
 
 use crate::admin::{AdminCaller, AdminRequests};
@@ -212,9 +211,7 @@ impl Reactor {
         core.log_retention.replicas_with_unloaded_payloads =
             (0..replicas.len()).map(ReplicaIndex).collect();
         let versions = replicas.iter().map(|replica| replica.machine.cluster_version());
-        let in_force = versions.max().unwrap_or_default();
-        core.peers.cluster_versions =
-            PeerVersions { newest_supported: ClusterVersion::NEWEST, in_force };
+        core.peers.cluster_versions.in_force = versions.max().unwrap_or_default();
         let seed = core.config.seed;
         let mut reactor = Self {
             host: Host::new(core, replicas),

@@ -296,7 +296,7 @@ fn an_empty_value_is_printed_where_it_overrides_a_default() {
 /// Catches a copy-pasted `SETTINGS` row that still points at another setting's field.
 #[test]
 fn each_setting_is_stored_in_its_own_field() {
-    let scalars = ["n7", "1", "77", "true", "false"];
+    let scalars = ["n7", "1", "9", "77", "true", "false"];
     let addresses = ["a:1", "a:1/a:2", THREE_NODES.1, "127.0.0.1:1"];
     let choices = ["refuse", "existing", "epoll", "io_uring-basic", "allow", "admin", "json"];
     let texts = [&scalars[..], &addresses, &["48MiB"], &choices, &["g1-2-3-4-f2ea9ee8"]].concat();

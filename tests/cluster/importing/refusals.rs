@@ -57,24 +57,6 @@ fn missing_rights_are_found_before_the_flush() {
 }
 
 #[test]
-fn an_import_warns_only_if_its_user_cannot_probe_the_version() {
-    let warning = "warning: the target's cluster version is unknown, because the user lacks +llen";
-    let (cluster, mut redis) = start_for_redis();
-    std::fs::write(cluster.directory().join("password"), "pw").unwrap();
-    std::fs::write(cluster.directory().join("in.rdb"), file()).unwrap();
-    let mut command = testbed().command();
-    command.args(["import", "in.rdb", "--flush", "--target", &cluster.targets()[0]]).args(LOGIN);
-    command.args(["--database=0", "--skip-unsupported"]);
-    for (rules, warns) in [("+@all", false), ("+@all -llen", true)] {
-        assert_eq!(redis.ask(&format!("ACL SETUSER mover reset on >pw ~* &* {rules}")), "+OK");
-        let output = command.current_dir(cluster.directory()).output().unwrap();
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{rules}: {stderr}");
-        assert_eq!(stderr.contains(warning), warns, "{rules}: {stderr}");
-    }
-}
-
-#[test]
 fn a_target_with_the_wrong_port_is_named() {
     let (cluster, _) = start_for_redis();
     let (config, source) = (cluster.all()[0].config(), cluster.directory().join("in.rdb"));

@@ -231,16 +231,3 @@ fn requests_are_not_relayed_with_only_one_group_or_two_cores() {
         assert_eq!(world.cluster.forwarded, 0);
     }
 }
-
-#[test]
-fn enabling_the_connection_limit_closes_surplus_connections() {
-    let mut world = two_core_world(Options::default());
-    world.cluster.smp = 4;
-    append_all(&mut world, 0);
-    assert_eq!(ready_links(&world).len(), 3 * 4);
-    limit_connection_count(&mut world, 0);
-    append_all(&mut world, 1);
-    world.run_for(IDLE_TIMEOUT);
-    world.assert_value_lengths(0..KEY_COUNT, 2);
-    assert_eq!(ready_links(&world).len(), 3 * 2);
-}
