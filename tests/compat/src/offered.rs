@@ -86,6 +86,8 @@ fn losses(kind: &str, recorded: &[String], today: &[String], announced: &[&str])
         name.is_none_or(|it| !announced.contains(&it))
     });
     if kind == RUST {
+        // No program can name this trait. The compiler derives it, with bounds that differ between its releases.
+        recorded.retain(|line| !line.contains(" StructuralPartialEq for "));
         return recorded.iter().filter_map(|item| rust::breakage(item, &today)).collect();
     }
     recorded.difference(&today).map(|name| format!("gone: {name}")).collect()
