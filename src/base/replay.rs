@@ -72,9 +72,6 @@ rules! {
         removes_due_keys_per_command,
         /// Whether a group's log records the offset between the wall clock and the timestamps of its entries.
         has_dates,
-        /// Whether, after an outage, a multi-leader group's first Raft log records the downtime before its other
-        /// logs take writes. Otherwise a new key's TTL would be cut by the downtime.
-        counts_outages,
         /// Whether a migrated slot keeps its own clock for key expiry, instead of advancing the destination group's
         /// clock.
         has_slot_times,
@@ -84,16 +81,12 @@ rules! {
         skips_epochs,
         /// Whether a cluster may have 256 nodes rather than 64.
         allows_many_nodes,
-        /// Whether all replicas report to their groups when broken peer links make them unfit to lead.
-        reports_broken_links,
     }
     THIRD {
         /// Whether the shard master keeps the table of users.
         has_users,
         /// Whether the shard master records which user requested each change of the shard map.
         records_authors,
-        /// Whether a node forwards admin requests about slot and replica placement to the shard master's leader.
-        forwards_to_shard_master,
         /// Whether keys may hold hashes, lists, sets, sorted sets and streams.
         has_collections,
         /// Whether a command may select a database and span several slots.
@@ -102,8 +95,6 @@ rules! {
         has_blocking_commands,
         /// Whether a backup can be restored into a slot: `LOADSLOT` and `SLOTHASH`.
         loads_slots,
-        /// Whether nodes pass Pub/Sub messages to each other.
-        has_pubsub,
     }
     FOURTH {
         /// Whether a command that exceeds a Sunstar-specific limit is rolled back.
@@ -132,8 +123,6 @@ rules! {
         swaps_databases_in_scripts,
         /// Whether `MEMORY USAGE` reports the sizes that the allocator actually reserves.
         reports_allocated_sizes,
-        /// Whether Pub/Sub messages above 1 MiB are sent in pieces.
-        has_long_messages,
         /// Whether the internal `LOADSLOT` command accepts serialized slot data with long keys and values.
         loads_piece_format_4,
     }
@@ -142,8 +131,6 @@ rules! {
         has_newer_options,
         /// Whether existing commands and the scripting API follow Redis 7.4 where it differs from 7.2.
         follows_redis_7_4,
-        /// Whether the shard master can gather slots in one group or spread them out, and the map records which.
-        has_layouts,
         /// Whether streams have consumer groups.
         has_consumer_groups,
         /// Whether the fields of hashes can expire.
@@ -168,12 +155,8 @@ rules! {
         has_rehearsals,
         /// Whether `SCAN` in a script can stop within a slot.
         scans_within_slots,
-        /// Whether the table of users also holds the cluster's settings.
-        has_settings,
         /// Whether the shard master stores a placement policy and a backup list, and acts on them.
         has_policy,
-        /// Whether gateways can query each other about their connected clients.
-        lists_all_clients,
         /// Whether a script carries its client's ID, and the commands that it runs appear in `MONITOR` and statistics.
         observes_scripts,
         /// Whether a group stops a sequence of pipelined commands at the first one that it cannot run now.
@@ -200,26 +183,16 @@ rules! {
         serves_waiters_between_calls,
         /// Whether a request can ask which keys its scripts have read (`READS`).
         reports_read_keys,
-        /// Whether a read can avoid updating its keys' access statistics (`UNTOUCHED`).
-        has_untouched_reads,
-        /// Whether a client blocked on keys of several groups can hold a place in each queue (`LOCKS WATCH`).
-        has_watchers,
-        /// Whether a cross-group pipeline can lock its keys up front to preserve its order (`LOCKS TAKE`).
-        has_locked_batches,
         /// Whether a leader may evict keys, which it does through Raft log entries.
         evicts_keys,
     }
     SIXTH {
-        /// Whether a new cluster gets a random ID, which older releases would reject.
-        draws_identity,
         /// Whether a scheduled backup may be deleted only after a newer one has been verified.
         guards_backups,
         /// Whether the shard map stores the chosen leader of a group's additional lanes (parallel Raft logs).
         keeps_lane_leaders,
         /// Whether `maxmemory` limits only data, and a command's temporary memory counts only against `--memory`.
         separates_working_memory,
-        /// Whether a log entry can extend the key locks of pipelined commands that are waiting for free memory.
-        renews_pipeline_locks,
         /// Whether memory accounting uses the current sizes of expiries and large collections, not those of older
         /// releases.
         counts_compact_storage,
@@ -233,12 +206,8 @@ rules! {
         amends_placements,
         /// Whether `RESTORE` estimates a consumer group's `entries-read` if the payload's format lacks it.
         estimates_entries_read,
-        /// Whether the cluster's settings include those that provisioning scripts send, such as `acl-pubsub-default`.
-        has_provisioning_settings,
         /// Whether a log entry can advance the group's clock without removing expired keys, as `CLIENT PAUSE` requires.
         passes_time_alone,
-        /// Whether a member's replacement is undone if the node returns with its old data directory.
-        undoes_replacements,
         /// Whether `LOADSLOT`, the internal command that loads a slot's data, accepts format 6, which has compact
         /// streams.
         loads_piece_format_6,
@@ -258,16 +227,6 @@ rules! {
         exempts_field_deadlines,
         /// Whether `XREADGROUP` without `COUNT` delivers as many entries as fit when memory is full.
         drains_when_full,
-        /// Whether eviction queries the group leaders for their data sizes and sampled keys.
-        surveys_leaders_for_eviction,
-        /// Whether a memory reservation can specify that no keys may be evicted to satisfy it.
-        can_forbid_eviction,
-        /// Whether a cluster may be bootstrapped with several lanes (parallel Raft logs) per group.
-        founds_with_lanes,
-        /// Whether a small cluster gathers its keys in one group.
-        gathers_in_one_group,
-        /// Whether a node that joins tells the shard master how much memory it has.
-        takes_memory_of_new_nodes,
         /// Whether one two-phase commit step (`GROUPED`) may cover all of a transaction's slots in a group, and run
         /// scripts.
         prepares_groups,
@@ -276,9 +235,6 @@ rules! {
         waiter_awaits_one_lock,
     }
     SEVENTH {
-        /// Whether groups without slots are excluded from confirming that the user table is current, so that user
-        /// changes need not wait for them.
-        confirms_users_without_idle_groups,
         /// Whether a command's random seed mixes its slot, log time and log index as separate inputs.
         separates_draws,
         /// Whether the group that decides a cross-group transaction also reports a reply over 1 MiB as too large,
@@ -286,9 +242,6 @@ rules! {
         reports_large_replies,
         /// Whether a session records the gateway that opened it, and ends when that gateway opens one after a restart.
         has_session_owners,
-        /// Whether a node tells all its cores when a connection closes, so that each suspends that connection's
-        /// blocked commands. A gateway then needs only one connection to the node, not one per core.
-        relays_hang_ups,
         /// Whether two counters, such as a request ID and a slot, are hashed separately, not combined by XOR first.
         hashes_counters_apart,
         /// Whether a transaction that reads a TTL uses a time no earlier than when its keys were locked.
@@ -306,8 +259,6 @@ rules! {
         guards_restore_marker,
         /// Whether a join may name its group, which may be one that has left, and that group's members.
         joins_named_groups,
-        /// Whether the shard master's leader can say what a change would move, without making it.
-        previews_changes,
         /// Whether every gateway holds back a publisher's reply by the delivery notes that come with it.
         reads_delivery_notes,
         /// Whether a transaction that locks slot ranges can give way to all blocked clients that have a key reserved.
@@ -318,8 +269,6 @@ rules! {
         keeps_partly_loaded_fields,
         /// Whether a slot can keep feeds, the histories of the changes to keys with some prefix.
         has_feeds,
-        /// Whether a backup schedule can demand encryption, which older releases would ignore.
-        encrypts_scheduled_backups,
     }
     NINTH {
         /// Whether a leader trims the histories of feeds for a member that lacks memory.
