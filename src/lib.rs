@@ -43,8 +43,8 @@ pub use sunstar_tls as tls;
 #[doc(hidden)]
 pub use {
     sunstar_acl as acl, sunstar_history as history, sunstar_kv as kv, sunstar_peering as peering,
-    sunstar_placement as placement, sunstar_rdb as rdb, sunstar_reactor as reactor,
-    sunstar_resp as resp, sunstar_wal as wal, sunstar_wire as wire,
+    sunstar_placement as placement, sunstar_pool as pool, sunstar_rdb as rdb,
+    sunstar_reactor as reactor, sunstar_resp as resp, sunstar_wal as wal, sunstar_wire as wire,
 };
 #[doc(hidden)]
 pub mod commands {

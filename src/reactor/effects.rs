@@ -8,6 +8,7 @@ use sunstar_base::{
     PeerCore, UserTable,
 };
 use sunstar_placement::ShardMap;
+use sunstar_pool::SpoolTask;
 use sunstar_wal::{SegmentId, WriteId};
 use sunstar_wire::client::LocalReply;
 use sunstar_wire::pubsub::{Packet, ToGateway};
@@ -284,26 +285,6 @@ pub struct SnapshotWrite {
     /// the group's other snapshots. A newer one can only be a damaged one, which the next start would try to load
     /// instead.
     pub last: bool,
-}
-
-/// Identifies a spool: a temporary file that queues the chunks of a snapshot in transit. It need not survive the process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SpoolId {
-    /// The group that the snapshot belongs to.
-    pub group: GroupId,
-    /// A number that no other spool of this core has.
-    pub number: u64,
-}
-
-/// An operation on a spool. `Input::SpoolDone` answers each `Push` and each `Pop`, in order.
-#[derive(Debug)]
-pub enum SpoolTask {
-    /// Append a chunk. The first one creates the spool.
-    Push(SpoolId, Vec<u8>),
-    /// Take out the oldest chunk.
-    Pop(SpoolId),
-    /// Delete the spool, if it exists.
-    Remove(SpoolId),
 }
 
 /// The answer to `Input::AdminGroup` or `Input::Placement`.

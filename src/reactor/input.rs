@@ -4,10 +4,11 @@ use sunstar_base::{
     ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore, Time, UserTable,
 };
 use sunstar_placement::NodeInfo;
+use sunstar_pool::{SpoolId, SpoolResult};
 use sunstar_wal::{SegmentId, WriteId};
 use sunstar_wire::pubsub::ToBroker;
 
-use crate::effects::{CoreMessage, SpoolId};
+use crate::effects::CoreMessage;
 use crate::messages::admin::GroupOperation;
 use crate::messages::master::{MasterRequest, PlacementOperation};
 
@@ -213,15 +214,4 @@ pub enum Input<'a> {
     },
     /// The time that `Reactor::deadline` returned was reached.
     Tick,
-}
-
-/// The result of an operation on a spool.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SpoolResult {
-    /// The chunk is stored.
-    Pushed,
-    /// The oldest chunk. The snapshot's own checksums show whether the disk has damaged it.
-    Popped(Vec<u8>),
-    /// The disk is full or has failed. The reactor removes the spool, and ignores its further results.
-    Failed,
 }

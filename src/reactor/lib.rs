@@ -78,10 +78,9 @@ pub use config::{ReactorConfig, RecoverError};
 pub use convert::map as map_bytes;
 pub use effects::{
     AdminAnswer, AdminOutcome, CloseConnection, CoreMessage, CoreSend, CreateSegment, Effects,
-    LogRead, LogWrite, PeerSend, RepliesForGateway, Reply, ShardMapWrite, SnapshotWrite, SpoolId,
-    SpoolTask,
+    LogRead, LogWrite, PeerSend, RepliesForGateway, Reply, ShardMapWrite, SnapshotWrite,
 };
-pub use input::{Input, SpoolResult};
+pub use input::Input;
 pub use messages::admin::{
     GroupAnswer, GroupError, GroupMembers, GroupOperation, GroupRefusal, MemberProgress,
 };

@@ -1,6 +1,7 @@
 //! The state of one core's gateway: the shared context and the state of each subsystem.
 
 use sunstar_base::{CoreId, PeerCore, SessionOwner, WallTime};
+use sunstar_pool::Pool;
 use sunstar_wire::resp::Writer;
 
 use crate::access::AccessControl;
@@ -11,7 +12,6 @@ use crate::feeds::FeedReaders;
 use crate::node::{Parameter, Settings, TopologyView};
 use crate::node_wide::{Broadcasts, Monitors, Sentinel};
 use crate::plan::{AccessMode, Steps};
-use crate::pool::Pool;
 use crate::protocol::Verdict;
 use crate::pubsub::PubSub;
 use crate::routing::{MultiStepJob, Router};
@@ -83,7 +83,7 @@ impl Gateway {
 
     /// Whether many clients wait for the pool, so that what they send piles up in the kernel.
     pub fn has_waiting_crowd(&self) -> bool {
-        self.cx.lines.short.has_crowd() || self.cx.lines.long.has_crowd()
+        self.cx.admission.short.has_crowd() || self.cx.admission.long.has_crowd()
     }
 
     /// Sends a request to every core of the node; `compose` writes the reply once all have responded.

@@ -41,7 +41,7 @@
 //! wait, and reading continues only if the client reads nothing (`context/flow.rs`). A blocked client is read on, to the disk
 //! if need be (`context/spooling.rs`).
 //!
-//! **Long commands and replies** count against the core's [`Pool`], as all buffers do, and no turn copies one whole. A long
+//! **Long commands and replies** count against the core's [`Pool`](sunstar_pool::Pool), as all buffers do, and no turn copies one whole. A long
 //! command is collected in the buffer that the client core then sends (`connection/long_command.rs`), calls and replies
 //! are made of shared buffers (`protocol/rope.rs`), and a long reply is converted as its client takes it
 //! (`connection/long_reply.rs`).
@@ -59,7 +59,6 @@ mod gateway;
 mod node;
 mod node_wide;
 mod plan;
-mod pool;
 mod protocol;
 mod pubsub;
 mod routing;
@@ -76,6 +75,5 @@ pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
 pub use context::{DropReason, LoadingProgress, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeStats, NodeView, Settings, TopologyView};
-pub use pool::{Line, MemoryCharge, Part, Pool};
 pub use stats::{CommandTotals, CrossGroupTotals, DefragStats, GatewayTotals};
 pub use transport::{Transport, TransportOutput};

@@ -7,6 +7,7 @@ mod cores;
 mod crowds;
 mod deadlines;
 mod extremes;
+mod fast_path;
 mod flow;
 mod health;
 mod limits;
@@ -16,7 +17,6 @@ mod pipelines;
 mod pubsub;
 mod sentinel;
 mod server;
-mod short_way;
 mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,10 +27,10 @@ use sunstar_base::{ClusterId, ConnectionId, GroupId, Micros, NodeId, Slot, Time}
 use sunstar_client::core::Action;
 use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_pool::{MemoryCharge, MemorySpools, Part, SpoolId};
 
 use super::{
-    Gateway, MemoryCharge, Message, NodeStats, NodeView, Output, Part, READ_AHEAD_MAX, Settings,
-    TopologyView,
+    Gateway, Message, NodeStats, NodeView, Output, READ_AHEAD_MAX, Settings, TopologyView,
 };
 
 const MIB: usize = 1 << 20;
@@ -48,7 +48,7 @@ struct Harness {
     unread_bytes: BTreeMap<ConnectionId, usize>,
     /// The pool's charge for those bytes, in tests that count them as the server's sockets do.
     socket_charge: MemoryCharge,
-    spools: BTreeMap<ConnectionId, VecDeque<Vec<u8>>>,
+    spools: MemorySpools,
     /// Messages for the gateways of other cores.
     core_messages: Vec<(u16, Message)>,
     /// Whether frames to the cluster are held back.
@@ -127,7 +127,7 @@ impl Harness {
             paused_connections: Vec::new(),
             unread_bytes: BTreeMap::new(),
             socket_charge: MemoryCharge::default(),
-            spools: BTreeMap::new(),
+            spools: MemorySpools::default(),
             core_messages: Vec::new(),
             is_partitioned: false,
             undelivered_frames: Vec::new(),
@@ -243,14 +243,11 @@ impl Harness {
                 Output::SendAndReportWritten { .. } => {
                     unreachable!("this cluster has no collections")
                 }
-                Output::Spool { connection, bytes, is_first } => {
-                    let spool = self.spools.entry(connection).or_default();
-                    spool.insert(if is_first { 0 } else { spool.len() }, bytes);
-                    self.gateway.on_spool_done(connection, Some(&[]), self.now);
-                }
-                Output::Unspool { connection } => {
-                    let bytes = self.spools.get_mut(&connection).and_then(VecDeque::pop_front);
-                    self.gateway.on_spool_done(connection, bytes.as_deref(), self.now);
+                Output::Spool(task) => {
+                    let SpoolId::Input(client) = task.spool() else { unreachable!("{task:?}") };
+                    if let Some(result) = self.spools.run_task(task, false) {
+                        self.gateway.on_spool_done(client, &result, self.now);
+                    }
                 }
                 Output::PauseReading { connection } => self.paused_connections.push(connection),
                 Output::ResumeReading { connection } => {

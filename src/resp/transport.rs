@@ -22,8 +22,8 @@ use crate::node::NodeStats;
 const CATCH_UP_READ_CONNECTION: ConnectionId =
     ConnectionId(LOCAL_CONNECTION_ID_BIT | (LOCAL_CONNECTION_ID_BIT >> 1));
 
-/// Another, for the reads that take the short way (`dispatch/local_reads.rs`).
-const SHORT_WAY_CONNECTION: ConnectionId = ConnectionId(CATCH_UP_READ_CONNECTION.0 + 1);
+/// Another, for the reads that take the fast path (`dispatch/local_reads.rs`).
+const FAST_PATH_CONNECTION: ConnectionId = ConnectionId(CATCH_UP_READ_CONNECTION.0 + 1);
 
 /// One core's Redis gateway, and the connections over which it sends commands to nodes. `S` identifies a socket.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl<S: Copy> Transport<S> {
             }
             return;
         }
-        if connection == SHORT_WAY_CONNECTION {
+        if connection == FAST_PATH_CONNECTION {
             return self.gateway.cx.local_reads.send(self.gateway.cx.now, receive);
         }
         if connection == VOUCHER_CONNECTION {
@@ -84,7 +84,7 @@ impl<S: Copy> Transport<S> {
         self.gateway.cx.calls.client.lend_frames(to_client_core_id(connection), receive);
     }
 
-    /// Passes replies from this core's replicas to their requester: the gateway's internal client, the short way or `CLIENT TRACKING`.
+    /// Passes replies from this core's replicas to their requester: the gateway's internal client, the fast path or `CLIENT TRACKING`.
     pub fn on_local_replies(
         &mut self,
         connection: ConnectionId,
@@ -99,7 +99,7 @@ impl<S: Copy> Transport<S> {
             }
             return;
         }
-        if connection == SHORT_WAY_CONNECTION {
+        if connection == FAST_PATH_CONNECTION {
             self.gateway.cx.advance_time(now);
             for reply in replies {
                 if let LocalReply::Answers(reply) = reply {
@@ -146,7 +146,7 @@ impl<S: Copy> Transport<S> {
         loop {
             let Some(output) = self.gateway.poll_with_stats(stats) else {
                 if self.gateway.cx.local_reads.has_unsent() {
-                    return Some(TransportOutput::ToLocalReactor(SHORT_WAY_CONNECTION));
+                    return Some(TransportOutput::ToLocalReactor(FAST_PATH_CONNECTION));
                 }
                 if !self.gateway.cx.calls.client.voucher_requests().is_empty() {
                     return Some(TransportOutput::ToLocalReactor(VOUCHER_CONNECTION));

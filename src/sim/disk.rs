@@ -48,9 +48,8 @@ use spools::Spools;
 pub use startup::{OpenError, OpenSettings, RecoveredDisk};
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Time};
-use sunstar_reactor::{
-    Input, LogRead, LogWrite, ShardMapWrite, SnapshotWrite, SpoolId, SpoolResult,
-};
+use sunstar_pool::{SpoolId, SpoolResult};
+use sunstar_reactor::{Input, LogRead, LogWrite, ShardMapWrite, SnapshotWrite};
 use sunstar_wal::{BLOCK, EndMark, EndMarkWrite, SegmentId, WriteId};
 
 use crate::hardware::BandwidthLimit;

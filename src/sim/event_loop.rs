@@ -1,9 +1,10 @@
 //! One event-loop turn of a core: drain the inbox, run the reactor, and perform its effects one by one.
 
 use sunstar_base::{Change, CoreId, GroupId, Micros, Time, WallTime};
+use sunstar_pool::{SpoolId, SpoolTask};
 use sunstar_reactor::{
     AdminAnswer, CloseConnection, CoreMessage, CoreSend, Effects, Input, LogRead, LogWrite,
-    PeerSend, RepliesForGateway, Reply, ShardMapWrite, SnapshotWrite, SpoolTask,
+    PeerSend, RepliesForGateway, Reply, ShardMapWrite, SnapshotWrite,
 };
 use sunstar_resp::{Gateway, Transport};
 use sunstar_wal::SegmentId;
@@ -11,6 +12,7 @@ use sunstar_wire::client::{LocalReply, is_local_connection};
 use sunstar_wire::pubsub::ToGateway;
 
 use super::disk::Disk;
+use super::disk::DiskCompletion;
 use super::environment::{Environment, to_wire_id};
 use super::event::Event;
 use super::inbox::InboxItem;
@@ -127,7 +129,7 @@ impl SimulatedProcess {
         self.core(core).peering.tick(io.now);
         self.pump_peering(core, io);
         let Core { pool, reactor, .. } = self.core(core);
-        pool.tick(reactor);
+        reactor.balance_with_pool(&pool.pool, None);
         self.tick_gateway(core, io);
         let free_bytes = if io.disk.is_full() { 0 } else { self.free_disk_bytes };
         self.core(core).reactor.record_free_space(free_bytes);
@@ -138,6 +140,12 @@ impl SimulatedProcess {
         let (own, now) = (self.core(core), io.now);
         match item {
             InboxItem::Input(input) => own.step(now, input),
+            InboxItem::DiskCompletion(DiskCompletion::SpoolDone(
+                SpoolId::Input(client),
+                result,
+            )) => {
+                own.transport().gateway.on_spool_done(client, &result, now);
+            }
             InboxItem::DiskCompletion(done) => {
                 own.step(now, done.to_reactor_input().expect("who dies of it takes no turn"));
             }
@@ -147,9 +155,6 @@ impl SimulatedProcess {
             }
             InboxItem::GatewayMessage(from, message) => {
                 own.transport().gateway.on_message(from.0, *message, now);
-            }
-            InboxItem::InputSpoolDone(connection, bytes) => {
-                own.transport().gateway.on_spool_done(connection, bytes.as_deref(), now);
             }
             InboxItem::HandedOverSocket(wire) => self.adopt_socket(core, io, wire),
             InboxItem::Readable(wire) => self.read(core, io, wire),
@@ -169,7 +174,7 @@ impl SimulatedProcess {
         own.reactor.finish_turn(now, &mut effects);
         own.reactor.check_invariants();
         own.reactor.check_agenda(now);
-        own.pool.charge_reactor(&own.reactor);
+        own.pool.pool.set_reactor_bytes(own.reactor.pooled_bytes());
         own.turn_count += 1;
         let meter = own.traffic_meter.as_mut();
         let spent = meter.map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));

@@ -1,16 +1,16 @@
 //! Drives a core's gateway for Redis clients, through its [`Transport`].
 
 use std::collections::BTreeMap;
-use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
 use sunstar_acl::{Acl, LoginPolicy};
 use sunstar_base::{ClusterVersion, CoreId, Freshness, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
+use sunstar_pool::Pool;
 use sunstar_reactor::{Input, ReactorConfig};
 use sunstar_resp::{
-    Gateway, NodeStats, NodeView, Output, Pool, Settings, TopologyView, Transport, TransportOutput,
+    Gateway, NodeStats, NodeView, Output, Settings, TopologyView, Transport, TransportOutput,
 };
 use sunstar_wire::pubsub::ToGateway;
 
@@ -158,19 +158,7 @@ impl SimulatedProcess {
                 let is_paused = matches!(output, Output::PauseReading { .. });
                 self.set_paused(core, io.env, to_wire_id(connection), is_paused);
             }
-            Output::Spool { connection, bytes, is_first } => {
-                let chunks =
-                    self.core(core).input_spools.entry(to_wire_id(connection)).or_default();
-                chunks.insert(if is_first { 0 } else { chunks.len() }, bytes);
-                let done = InboxItem::InputSpoolDone(connection, Some(Vec::new()));
-                io.env.send_to_core(self.address(core), done);
-            }
-            Output::Unspool { connection } => {
-                let chunks = self.core(core).input_spools.get_mut(&to_wire_id(connection));
-                let done =
-                    InboxItem::InputSpoolDone(connection, chunks.and_then(VecDeque::pop_front));
-                io.env.send_to_core(self.address(core), done);
-            }
+            Output::Spool(task) => io.disk.submit_spool_task(io.env.now, core, task),
             Output::PurgeMemory => {}
             Output::EditUsers { .. } | Output::ExportRdb { .. } => {
                 unreachable!("no simulated client administers")

@@ -1,6 +1,6 @@
 //! The items in a simulated core's inbox.
 
-use sunstar_base::{ConnectionId, CoreId};
+use sunstar_base::CoreId;
 use sunstar_peering::PeerEvent;
 use sunstar_reactor::Input;
 use sunstar_resp::Message;
@@ -18,8 +18,6 @@ pub(super) enum InboxItem {
     PeerUpdate(PeerEvent),
     /// A message from another core's gateway.
     GatewayMessage(CoreId, Box<Message>),
-    /// A transfer to or from a blocked client's spool has ended, with these bytes or a failure.
-    InputSpoolDone(ConnectionId, Option<Vec<u8>>),
     /// A socket that is handed over to this core.
     HandedOverSocket(WireId),
     /// A socket has input to read.

@@ -1,7 +1,7 @@
 //! A simulated core's pool, which is driven as `io` drives it, and checked after every step.
 
-use sunstar_reactor::{Reactor, ReactorConfig};
-use sunstar_resp::{MemoryCharge, Part, Pool};
+use sunstar_pool::{Part, Pool};
+use sunstar_reactor::ReactorConfig;
 
 use super::process::SimulatedProcess;
 use super::world::World;
@@ -9,17 +9,16 @@ use super::world::World;
 /// The size of a pool, and of each connection's own request, in runs where a few clients are to be a crowd.
 const TINY_SIZES: (usize, usize) = (4 << 10, 48);
 
-/// What short requests may hold beyond their limit: a read that found the pool half empty, and the borrower's commands.
+/// What short requests may hold beyond their limit: a read that found the pool half empty, and the holder's commands.
 const OVERSHOOT_BYTES_MAX: usize = 8 << 20;
 
-/// What short requests may hold beyond their limit, as a multiple of the largest transfer. One socket read and the borrower's
+/// What short requests may hold beyond their limit, as a multiple of the largest transfer. One socket read and the holder's
 /// commands are each held as four copies, and the shortest commands take a dozen times their size to keep track of.
 const OVERSHOOT_TRANSFERS_MAX: usize = 2 * (4 + 12);
 
 #[derive(Debug)]
 pub(super) struct SimulatedPool {
     pub(super) pool: Pool,
-    reactor_charge: MemoryCharge,
     /// The most that long commands, long replies and messages have taken after any step.
     peak_of_long_bytes: usize,
     /// The most bytes that a client has sent at once, or that have come for clients. A reply reserves room before it is sent.
@@ -33,21 +32,11 @@ impl SimulatedPool {
         } else {
             Pool::new(config.memory_max, config.core_count)
         };
-        let reactor_charge = pool.charge(Part::Raft, 0);
-        Self { pool, reactor_charge, peak_of_long_bytes: 0, largest_transfer_bytes: 0 }
+        Self { pool, peak_of_long_bytes: 0, largest_transfer_bytes: 0 }
     }
 
     pub(super) fn record_transfer(&mut self, bytes: usize) {
         self.largest_transfer_bytes = self.largest_transfer_bytes.max(bytes);
-    }
-
-    pub(super) fn charge_reactor(&mut self, reactor: &Reactor) {
-        self.reactor_charge.set(reactor.pooled_bytes());
-    }
-
-    pub(super) fn tick(&self, reactor: &mut Reactor) {
-        self.pool.set_spare_memory(reactor.unused_memory_bytes(), None, false);
-        reactor.set_pool_room(self.pool.limit(Part::Raft));
     }
 
     /// # Panics

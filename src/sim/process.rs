@@ -2,8 +2,6 @@
 //!
 //! It replaces `io`: it passes inputs to the reactors in event-loop turns, and performs their effects.
 
-use std::collections::VecDeque;
-
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Incarnation, Micros, NodeId, Time};
 use sunstar_peering::{HandshakeDeadlines, Peering, RivalCluster};
@@ -67,8 +65,6 @@ pub(super) struct Core {
     /// The core's gateway, in runs with Redis clients.
     pub(super) transport: Option<Transport<WireId>>,
     pub(super) pool: SimulatedPool,
-    /// The commands of blocked clients that the gateway keeps on the disk.
-    pub(super) input_spools: VecMap<WireId, VecDeque<Vec<u8>>>,
     pub(super) handshake_deadlines: HandshakeDeadlines<WireId>,
     /// The core's input counters, in runs with `Hardware` limits.
     pub(super) traffic_meter: Option<TrafficMeter>,
@@ -202,7 +198,6 @@ impl Core {
             peering,
             transport,
             pool,
-            input_spools: VecMap::new(),
             handshake_deadlines: HandshakeDeadlines::default(),
             traffic_meter: None,
             turn_count: 0,

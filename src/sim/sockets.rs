@@ -293,10 +293,7 @@ impl SimulatedProcess {
         let connection = to_connection_id(wire);
         match role {
             SocketRole::AwaitingHandshake => {}
-            SocketRole::Redis => {
-                own.input_spools.remove(&wire);
-                own.transport().gateway.on_close(connection);
-            }
+            SocketRole::Redis => own.transport().gateway.on_close(connection),
             SocketRole::GatewayToNode(link) => own.transport().link_closed(link, io.now),
             SocketRole::Client => own.step(io.now, Input::ClientClosed { connection }),
             SocketRole::Peering | SocketRole::PeerInbound(_) => {

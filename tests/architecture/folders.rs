@@ -113,7 +113,6 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     (
         "src/resp",
         &[
-            "pool",
             "protocol",
             "node",
             "plan",

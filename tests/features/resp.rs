@@ -43,7 +43,7 @@ fn a_single_node_serves_every_slot() {
     assert_eq!(unknown, "-ERR unknown command 'NOSUCH', with args beginning with: 'a' ");
 }
 
-/// The leader's gateway sends these the short way, from which odd ones come back.
+/// The leader's gateway sends these on the fast path, from which odd ones come back.
 #[test]
 fn a_pipeline_of_gets_meets_every_kind_of_key() {
     let (_cluster, mut redis) = start_connected(ONE_SMP2, false);

@@ -1,11 +1,11 @@
 //! A node's simulated disk: its contents, its pending completions, and recovery from it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, Index, UserTable};
+use sunstar::pool::{MemorySpools, SpoolId, SpoolResult, SpoolTask};
 use sunstar::reactor::{
-    Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, SpoolId, SpoolResult,
-    SpoolTask, payload_memory_budget,
+    Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, payload_memory_budget,
 };
 use sunstar::wal::{
     LogConfig, LogError, LogView, Recovery, SegmentId, SegmentView, SegmentWrite, testing,
@@ -18,7 +18,7 @@ pub(crate) struct Disk {
     pub(crate) snapshots: BTreeMap<GroupId, (u64, Vec<u8>)>,
     /// Snapshots not renamed into place yet.
     pub(super) unfinished: BTreeMap<u64, Vec<u8>>,
-    pub(crate) spools: BTreeMap<SpoolId, VecDeque<Vec<u8>>>,
+    pub(crate) spools: MemorySpools,
     /// The encoded shard map, if the node has stored one.
     pub(super) map: Option<Vec<u8>>,
     pub(crate) users: UserTable,
@@ -61,26 +61,8 @@ impl Disk {
     }
 
     pub(super) fn run_spool_task(&mut self, task: SpoolTask, is_full: bool) -> Option<Completion> {
-        match task {
-            SpoolTask::Push(spool, _) if is_full => {
-                Some(Completion::Spool(spool, SpoolResult::Failed))
-            }
-            SpoolTask::Push(spool, chunk) => {
-                self.spools.entry(spool).or_default().push_back(chunk);
-                Some(Completion::Spool(spool, SpoolResult::Pushed))
-            }
-            SpoolTask::Pop(spool) => {
-                let chunk = self.spools.get_mut(&spool).and_then(VecDeque::pop_front);
-                Some(Completion::Spool(
-                    spool,
-                    chunk.map_or(SpoolResult::Failed, SpoolResult::Popped),
-                ))
-            }
-            SpoolTask::Remove(spool) => {
-                self.spools.remove(&spool);
-                None
-            }
-        }
+        let spool = task.spool();
+        self.spools.run_task(task, is_full).map(|result| Completion::Spool(spool, result))
     }
 
     pub(crate) fn segment_mut(&mut self, segment: SegmentId) -> &mut [u8] {

@@ -12,8 +12,9 @@ use sunstar::base::{
     AlignedBuf, ClusterId, ClusterVersion, ConnectionId, CoreId, GroupId, Micros, NodeId, Time,
 };
 use sunstar::client::core::Action;
+use sunstar::pool::Pool;
 use sunstar::reactor::{GroupStatus, Input};
-use sunstar::resp::{Gateway, NodeStats, NodeView, Output, Pool, Settings, TopologyView};
+use sunstar::resp::{Gateway, NodeStats, NodeView, Output, Settings, TopologyView};
 use sunstar::wire::client::parse_reply;
 use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION, trusted_frames};
 use sunstar::wire::handshake::ClientHelloReply;
@@ -344,8 +345,8 @@ impl Gateways {
     fn round(&mut self) {
         self.cluster.round();
         self.is_deaf &= self.deaf_after.is_some();
-        for (client, bytes) in self.spools.take_results() {
-            self.first.on_spool_done(client, bytes.as_deref(), self.cluster.now);
+        for (client, result) in self.spools.take_results() {
+            self.first.on_spool_done(client, &result, self.cluster.now);
         }
         for at in self.nodes() {
             self.keep_users(at);
@@ -439,10 +440,7 @@ impl Gateways {
                 }
                 Output::PauseReading { connection } => _ = self.paused.insert(connection),
                 Output::ResumeReading { connection } => _ = self.paused.remove(&connection),
-                Output::Spool { connection, bytes, is_first } => {
-                    self.spools.push(connection, bytes, is_first);
-                }
-                Output::Unspool { connection } => self.spools.pop(connection),
+                Output::Spool(task) => self.spools.run_task(task),
                 Output::PurgeMemory => {}
                 Output::PauseKeyRemoval { until } => {
                     self.cluster.step(at, Input::ClientsPaused { until });

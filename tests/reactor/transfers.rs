@@ -149,7 +149,7 @@ fn catch_up_in_memory(cluster: &mut Cluster, leader: NodeId, far: NodeId) -> boo
     let applied = |cluster: &Cluster, node| cluster.brief(node)[0].applied_index;
     let (wanted, mut has_dropped) = (applied(cluster, leader), false);
     cluster.run_until(20_000, |cluster| {
-        assert!(cluster.disk(far).spools.is_empty());
+        assert!(cluster.disk(far).spools.chunks.is_empty());
         has_dropped |= has_dropped_keys(cluster, far);
         applied(cluster, far) >= wanted
     });
@@ -161,23 +161,23 @@ fn a_transfer_whose_spool_fails_is_repeated() {
     for fails_at_leader in [true, false] {
         let (Scene { mut cluster, leader, far }, mut client) =
             with_full_follower(16 << 20, u64::MAX);
-        cluster.run_until(5_000, |cluster| !cluster.disk(far).spools.is_empty());
+        cluster.run_until(5_000, |cluster| !cluster.disk(far).spools.chunks.is_empty());
         cluster.held.insert(far);
         overwrite(&mut cluster, &mut client, 1);
         cluster.lose_spool(if fails_at_leader { leader } else { far });
         cluster.held.clear();
         cluster.assert_all_converge(20_000);
         assert!(!cluster.status(far).groups[0].quarantined);
-        assert!([leader, far].iter().all(|&node| cluster.disk(node).spools.is_empty()));
+        assert!([leader, far].iter().all(|&node| cluster.disk(node).spools.chunks.is_empty()));
     }
 }
 
 #[test]
 fn a_follower_whose_spool_filled_the_disk_does_without_one() {
     let (Scene { mut cluster, leader, far }, _) = with_full_follower(16 << 20, u64::MAX);
-    cluster.run_until(5_000, |cluster| !cluster.disk(far).spools.is_empty());
+    cluster.run_until(5_000, |cluster| !cluster.disk(far).spools.chunks.is_empty());
     cluster.full.insert(far);
-    cluster.run_until(5_000, |cluster| cluster.disk(far).spools.is_empty());
+    cluster.run_until(5_000, |cluster| cluster.disk(far).spools.chunks.is_empty());
     cluster.full.clear();
     assert!(!catch_up_in_memory(&mut cluster, leader, far));
 }

@@ -7,7 +7,6 @@
 mod creation;
 mod end_mark;
 mod files;
-mod input_spools;
 mod removal;
 mod segments;
 mod snapshots;
@@ -28,15 +27,13 @@ pub use self::end_mark::read_end_mark;
 pub use self::files::{parse_segment_name, parse_snapshot_name};
 pub(super) use self::files::{segment_name, snapshot_name};
 use sunstar_base::{GroupId, Micros, Time};
-use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite, SpoolTask};
+use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite};
 use sunstar_wal::{BLOCK, BatchNumber, LogConfig, SegmentId, WriteId};
 
-pub(super) use self::input_spools::InputSpoolTask;
-use self::input_spools::InputSpools;
 use self::removal::remove_gradually;
 use self::segments::OpenSegments;
 use self::snapshots::{SnapshotFiles, SnapshotTask};
-use self::spools::SpoolFiles;
+use self::spools::Spools;
 use self::write_timer::WriteTimer;
 use super::system::{AlignedBuffer, EventFdNotifier, FileIo, Ring, WakingSender, Worker, die};
 
@@ -63,10 +60,8 @@ pub(super) struct Disk {
     /// Removes segments and spools by name, which can take seconds for each.
     remover: Arc<Worker<String>>,
     snapshot_worker: Worker<SnapshotTask>,
-    spool_worker: Worker<SpoolTask>,
-    /// The results of `snapshot_worker` and `spool_worker`.
     snapshot_results: Receiver<Input<'static>>,
-    pub(super) input_spools: InputSpools,
+    pub(super) spools: Spools,
     next_space_check: Time,
     pub(super) write_timer: WriteTimer,
 }
@@ -91,8 +86,6 @@ impl Disk {
                 tracing::debug!(name, %error, "an unused file could not be removed");
             }
         })?);
-        let (mut spools, spool_done) =
-            (SpoolFiles::new(directory, Arc::clone(&remover)), done.clone());
         Ok(Self {
             segment_bytes,
             zeroes_segments,
@@ -102,15 +95,10 @@ impl Disk {
             queued_file_io: Vec::new(),
             spare_buffers: Vec::new(),
             segment_creator: SegmentCreator::start(directory, segment_bytes, notifier)?,
-            input_spools: InputSpools::new(directory, Arc::clone(&remover), notifier),
+            spools: Spools::new(directory, Arc::clone(&remover), notifier),
             remover,
             snapshot_worker: Worker::start("snapshots", move |task, stop| {
                 done.post(snapshots.run_task(task, stop));
-            })?,
-            spool_worker: Worker::start("spools", move |task, _| {
-                if let Some(input) = spools.run_task(task) {
-                    spool_done.post(input);
-                }
             })?,
             snapshot_results,
             next_space_check: Time(0),
@@ -248,10 +236,6 @@ impl Disk {
     /// Begins to remove a group's snapshots.
     pub(super) fn remove_snapshots(&self, group: GroupId) {
         self.snapshot_worker.submit(SnapshotTask::Remove(group));
-    }
-
-    pub(super) fn submit_spool_task(&self, task: SpoolTask) {
-        self.spool_worker.submit(task);
     }
 
     /// Builds a read of the given segment range. The caller must attach a buffer.

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::thread;
 
 use sunstar_base::{CoreId, Index, Micros};
-use sunstar_reactor::{SpoolId, SpoolResult};
+use sunstar_pool::{SpoolId, SpoolResult, SpoolTask};
 use sunstar_wal::{LogConfig, LogOwner};
 
 use super::creation::ZERO_CHUNK_BYTES;
@@ -265,21 +265,24 @@ fn segment_with_skipped_zeroing_is_full_length_and_blank() {
 fn a_spool_returns_its_chunks_in_order_and_reports_a_lost_file() {
     with_disk(|path, mut disk| {
         let run = |disk: &mut Disk, task| {
-            disk.submit_spool_task(task);
-            match await_disk_result(disk) {
-                Input::SpoolDone { result, .. } => result,
-                other => panic!("{other:?}"),
+            disk.spools.submit(task);
+            loop {
+                match disk.spools.poll() {
+                    Some((_, result)) => return result,
+                    None => thread::yield_now(),
+                }
             }
         };
-        let [first, second] = [1, 2].map(|number| SpoolId { group: GroupId(4), number });
+        let [first, second] = [1, 2].map(|number| SpoolId::Snapshot { group: GroupId(4), number });
         let chunks = [vec![1; 5], vec![2; BLOCK], Vec::new(), vec![3; 3 * BLOCK + 1]];
         for chunk in chunks.clone() {
             assert_eq!(run(&mut disk, SpoolTask::Push(first, chunk)), SpoolResult::Pushed);
         }
-        for chunk in chunks {
+        run(&mut disk, SpoolTask::PushFront(first, vec![9]));
+        for chunk in [vec![9]].into_iter().chain(chunks) {
             assert_eq!(run(&mut disk, SpoolTask::Pop(first)), SpoolResult::Popped(chunk));
         }
-        disk.submit_spool_task(SpoolTask::Remove(first));
+        disk.spools.submit(SpoolTask::Remove(first));
         run(&mut disk, SpoolTask::Push(second, vec![4]));
         let clock = Clock::start();
         let deadline = clock.now() + Micros::from_secs(30);

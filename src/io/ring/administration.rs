@@ -13,8 +13,8 @@ use sunstar_metrics::{
     RejectedNode,
 };
 use sunstar_placement::ShardMap;
+use sunstar_pool::Part;
 use sunstar_reactor::{AdminAnswer, CoreUsage, Input, MasterRequest};
-use sunstar_resp::Part;
 
 use super::admin_state::AdminState;
 use super::authentication::UserEditOrigin;
@@ -163,7 +163,7 @@ impl Core {
             StatusDetail::SlotUsage => self.reactor.take_keyspace_usage(),
             StatusDetail::None | StatusDetail::StateHashes => CoreUsage::default(),
         };
-        let pool = self.pooling.pool.clone();
+        let pool = self.backpressure.pool.clone();
         CoreReport {
             status: self.reactor.status(detail == StatusDetail::StateHashes),
             io_backend: self.ring.backend(),
@@ -173,7 +173,7 @@ impl Core {
             pool_max: pool.size(),
             client_buffers_bytes: pool.used(Part::Short),
             client_buffers_max: pool.short_bytes_max(),
-            link_buffers_bytes: self.pooling.link_bytes(),
+            link_buffers_bytes: pool.link_bytes(),
             stalls: self.tick_timer.stall_count(),
             stall_max_ms: self.tick_timer.longest_gap_ms(),
             meters: CoreMetrics { slot_usage, ..self.collect_metrics() },

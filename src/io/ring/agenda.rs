@@ -108,7 +108,7 @@ impl Core {
         {
             tracing::info!(core = %self.id, "a gateway without a port starts, to finish abandoned transactions");
             let map = self.peering.map().clone();
-            let (core, pool) = (self.id.0, &self.pooling.pool);
+            let (core, pool) = (self.id.0, &self.backpressure.pool);
             let listener = RespListener::new(&self.node, &resp, core, map, &self.auth, pool);
             self.gateway = Some(Box::new(listener));
         }

@@ -8,13 +8,14 @@ use rustix::process::{Resource, getrlimit};
 use sunstar_acl::PeerSecrets;
 use sunstar_base::{AlignedBuf, CoreId, Time, UserTable};
 use sunstar_peering::{HandshakeDeadlines, PeerIncarnationTable, Peering, Settings};
+use sunstar_pool::Pool;
 use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{Effects, Input, Reactor, ShardMapWrite};
-use sunstar_resp::Pool;
 
 use super::abandoned_txns::AbandonedTxnDetector;
 use super::admin_state::AdminState;
 use super::authentication::AuthState;
+use super::backpressure::Backpressure;
 use super::balancer::ConnectionBalancer;
 use super::batcher::RequestBatcher;
 use super::contention::CpuContention;
@@ -25,7 +26,6 @@ use super::keeper::BackgroundWriter;
 use super::listeners::{Acceptor, Listeners};
 use super::mesh::CoreMesh;
 use super::metric_counters::MetricCounters;
-use super::pooling::PoolState;
 use super::purge_policy::MemoryPurgePolicy;
 use super::ram::RamState;
 use super::rdb_downloads::RdbDownload;
@@ -86,7 +86,7 @@ pub(crate) struct Core {
     pub(super) dialler: Dialler,
     pub(super) sockets: Sockets,
     pub(super) unidentified_sockets: UnidentifiedSockets<Token>,
-    pub(super) pooling: PoolState,
+    pub(super) backpressure: Backpressure,
     /// The deadlines by which clients must finish their handshake or disconnect.
     pub(super) client_deadlines: HandshakeDeadlines<Token>,
     /// Persists the shard map. On core 0 only, like `users_writer`.
@@ -188,7 +188,7 @@ impl Core {
             dialler: Dialler::new(notifier),
             sockets: Sockets::new(pool.clone()),
             unidentified_sockets: UnidentifiedSockets::new(),
-            pooling: PoolState::new(pool),
+            backpressure: Backpressure::new(pool),
             client_deadlines: HandshakeDeadlines::default(),
             reactor_effects: None,
             completions: Vec::new(),

@@ -79,7 +79,7 @@ impl Core {
             return self.handle_peering_output();
         };
         let waiting = self.sockets.get(token).map_or(0, super::socket::Socket::unsent_bytes);
-        let is_full = self.pooling.is_link_over_share(waiting, self.peering.link_count());
+        let is_full = self.backpressure.pool.is_link_over_share(waiting, self.peering.link_count());
         if waiting + bytes.len() <= UNSENT_BYTES_MAX && !is_full {
             self.send(token, bytes);
         }

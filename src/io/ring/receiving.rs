@@ -189,8 +189,8 @@ impl Core {
         match role {
             Role::Client => {
                 check_client_frame_kind(frame)?;
-                if self.pooling.line.is_in_use() {
-                    self.pooling.line.leave(ConnectionId(token.0));
+                if self.backpressure.queue.is_in_use() {
+                    self.backpressure.queue.leave(ConnectionId(token.0));
                 }
                 self.metrics.request_tracker.record_request(self.now, ConnectionId(token.0), frame);
                 self.authorize_frame(token, frame)?;

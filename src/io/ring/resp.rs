@@ -13,7 +13,6 @@ use super::mesh_message::MeshMessage;
 use super::resp_listener::core_stats;
 use super::role::CloseReason;
 use super::sockets::Token;
-use crate::disk::InputSpoolTask;
 use crate::system::allocator;
 
 impl Core {
@@ -34,7 +33,6 @@ impl Core {
     }
 
     pub(super) fn on_resp_closed(&mut self, token: Token) {
-        self.disk.input_spools.remove(ConnectionId(token.0));
         if let Some(listener) = &mut self.gateway {
             listener.transport.gateway.on_close(ConnectionId(token.0));
             listener.publish_client_count(&self.node);
@@ -77,24 +75,6 @@ impl Core {
         }
     }
 
-    /// Tells the gateway of the transfers to and from spools that have ended.
-    pub(super) fn poll_input_spools(&mut self) {
-        while let Some(listener) = &mut self.gateway
-            && let Some((connection, bytes)) = self.disk.input_spools.poll()
-        {
-            listener.transport.gateway.on_spool_done(connection, bytes.as_deref(), self.now);
-        }
-    }
-
-    fn transfer_input(&mut self, connection: ConnectionId, task: InputSpoolTask) {
-        if self.sockets.get(Token(connection.0)).is_some() {
-            self.disk.input_spools.transfer(connection, task);
-        } else if let Some(listener) = &mut self.gateway {
-            // The client has gone since the gateway asked, and its spool with it.
-            listener.transport.gateway.on_spool_done(connection, None, self.now);
-        }
-    }
-
     fn handle_gateway_output(&mut self, output: Output) {
         match output {
             Output::Send { connection, bytes } => self.reply(connection, bytes),
@@ -106,10 +86,7 @@ impl Core {
                     socket.is_paused = matches!(output, Output::PauseReading { .. });
                 }
             }
-            Output::Spool { connection, bytes, is_first } => {
-                self.transfer_input(connection, InputSpoolTask::Push { bytes, is_first });
-            }
-            Output::Unspool { connection } => self.transfer_input(connection, InputSpoolTask::Pop),
+            Output::Spool(task) => self.disk.spools.submit(task),
             Output::Close { connection } => {
                 self.close_when_sent(Token(connection.0), "as agreed".to_owned());
             }

@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, Time};
 use sunstar_peering::Peering;
 use sunstar_placement::ShardMap;
+use sunstar_pool::Pool;
 use sunstar_reactor::Reactor;
-use sunstar_resp::{Gateway, NodeStats, NodeView, Pool, Settings, TopologyView, Transport};
+use sunstar_resp::{Gateway, NodeStats, NodeView, Settings, TopologyView, Transport};
 use tracing::level_filters::LevelFilter;
 
 use super::authentication::AuthState;

@@ -156,7 +156,7 @@ impl Core {
         }
         self.auth.handshakes.remove(token);
         self.auth.client_logins.remove(&token);
-        self.pooling.line.leave(ConnectionId(token.0));
+        self.backpressure.queue.leave(ConnectionId(token.0));
         self.metrics.record_close(token, role, reason);
         // Health checks connect to any port and disconnect at once, which deserves no warning.
         let is_unidentified =

@@ -9,7 +9,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use sunstar_base::{AlignedBuf, Micros, Time};
-use sunstar_resp::MemoryCharge;
+use sunstar_pool::MemoryCharge;
 use sunstar_tls::Tunnel;
 
 use super::batcher::ClientRequestTiming;

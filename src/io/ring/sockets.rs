@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
-use sunstar_resp::{Part, Pool};
+use sunstar_pool::{Part, Pool};
 use sunstar_tls::Tunnel;
 
 use super::role::Role;

@@ -2,6 +2,7 @@
 
 use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{CoreId, Time};
+use sunstar_pool::SpoolId;
 use sunstar_reactor::{
     CloseConnection, CoreMessage, CoreSend, Effects, Input, RepliesForGateway, Reply,
 };
@@ -121,7 +122,14 @@ impl Core {
         while let Some(input) = self.disk.poll() {
             self.step(input);
         }
-        self.poll_input_spools();
+        while let Some((spool, result)) = self.disk.spools.poll() {
+            match (spool, &mut self.gateway) {
+                (SpoolId::Input(client), Some(listener)) => {
+                    listener.transport.gateway.on_spool_done(client, &result, self.now);
+                }
+                _ => self.step(Input::SpoolDone { spool, result }),
+            }
+        }
         while let Some((caller, name, address)) = self.dialler.poll() {
             self.dial(caller, &name, address);
         }
@@ -154,7 +162,7 @@ impl Core {
         let mut effects = self.reactor_effects.take().unwrap_or_default();
         self.reactor.finish_turn(self.now, &mut effects);
         self.next_reactor_timer_at = self.reactor.deadline();
-        self.charge_reactor();
+        self.backpressure.pool.set_reactor_bytes(self.reactor.pooled_bytes());
         self.apply_effects(&mut effects);
         self.reactor_effects = Some(effects);
         true
@@ -228,7 +236,7 @@ impl Core {
             self.disk.write_snapshot(write);
         }
         for task in effects.spool_tasks.drain(..) {
-            self.disk.submit_spool_task(task);
+            self.disk.spools.submit(task);
         }
         for group in effects.snapshot_removals.drain(..) {
             self.disk.remove_snapshots(group);

@@ -10,7 +10,7 @@ impl Core {
     pub(super) async fn submit_io_and_wait(&mut self, did_work: bool) {
         // The kernel processes submissions in order. Peers come first, so that their disk writes overlap with the local
         // one.
-        let may_stream = self.pooling.withheld_buffers.is_empty();
+        let may_stream = self.backpressure.withheld_buffers.is_empty();
         self.sockets.submit_peer_io(&mut self.ring, may_stream);
         self.disk.submit(&mut self.ring);
         self.mesh.flush(&mut self.ring);

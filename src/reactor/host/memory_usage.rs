@@ -24,7 +24,7 @@
 //! Several of these limits shrink while the node is short of RAM (`memory::ram`).
 //!
 //! The bytes in flight and the applied entries also keep within the core's pool, which they share with the buffers of
-//! connections (`turn/pooling.rs`, `io/ring/pooling.rs`). The status of a core reports everything
+//! connections (`turn/pool_share.rs`, `io/ring/backpressure.rs`). The status of a core reports everything
 //! that grows with load.
 //!
 //! A frozen slot is imported even if memory is full, because memory was reserved for it earlier.

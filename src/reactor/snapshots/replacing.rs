@@ -15,9 +15,9 @@
 //! is then restored beside the old state as far as the node's memory allows, and the keys are dropped at that point.
 
 use sunstar_base::Time;
+use sunstar_pool::SpoolId;
 
 use crate::core::{Core, KEYS_FREED_PER_TURN};
-use crate::effects::SpoolId;
 use crate::replica::Replica;
 use crate::state::snapshots::spool::Spool;
 
@@ -40,7 +40,7 @@ impl Replica {
             self.drop_keys(core, now);
         } else if let Some(receiver) = &mut self.incoming_snapshot.receiver {
             receiver.spool =
-                Some(Spool::new(SpoolId { group: self.group, number: core.next_id() }));
+                Some(Spool::new(SpoolId::Snapshot { group: self.group, number: core.next_id() }));
         }
     }
 

@@ -21,13 +21,12 @@
 //! share an eighth of its part of `--memory`, but at least 4 MiB and at most 32 MiB.
 
 use sunstar_base::{GroupId, NodeId, Term, Time};
+use sunstar_pool::{SpoolId, SpoolResult};
 use sunstar_raft as raft;
 use sunstar_wire::peer::{ChunkAck, PeerBody, SnapshotChunk};
 
 use crate::core::Core;
-use crate::effects::SpoolId;
 use crate::host::Host;
-use crate::input::SpoolResult;
 use crate::replica::Replica;
 use crate::state::snapshots::PendingInstall;
 use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress, WindowLimits};
@@ -275,7 +274,8 @@ pub(crate) fn abort_snapshot_send(host: &mut Host, now: Time, group: GroupId, to
 
 /// Passes the result of an operation on a spool to its transfer, unless that has ended.
 pub(crate) fn spool_done(host: &mut Host, now: Time, spool: SpoolId, result: SpoolResult) {
-    let Some(i) = host.index_of(spool.group) else { return };
+    let SpoolId::Snapshot { group, .. } = spool else { unreachable!("{spool:?} is the gateway's") };
+    let Some(i) = host.index_of(group) else { return };
     host.schedule_replica(i);
     let receiver = host.replicas[i].incoming_snapshot.receiver.as_ref();
     if receiver.and_then(|it| it.spool.as_ref()).is_some_and(|it| it.id == spool) {

@@ -6,7 +6,7 @@
 mod agenda;
 mod cluster;
 mod incoming;
-mod pooling;
+mod pool_share;
 mod queries;
 mod raft_output;
 pub(crate) mod relocating;

@@ -1,10 +1,11 @@
 //! Computes what a connection holds of its core's pool, and what it needs next.
 
+use sunstar_pool::Part;
+
 use super::input::SHORT_COMMAND_MAX;
 use super::pool_share::{COMMAND_OVERHEAD_BYTES, COPIES_IN_FLIGHT, PoolShare};
 use super::read_window::REPLY_BYTES_TARGET;
 use super::state::Connection;
-use crate::pool::Part;
 
 impl Connection {
     /// Brings the connection's charges up to date. Call it after its buffers have changed.

@@ -4,13 +4,13 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use sunstar_base::{ConnectionId, Time};
+use sunstar_pool::Pool;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::blocked::CancelReason;
 use super::chunked_output::CHUNK_BYTES_MIN;
 use super::long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 use super::replies::Replies;
-use crate::pool::Pool;
 use crate::protocol::{CallResult, SharedBytes, write_encoded};
 
 #[derive(Debug)]

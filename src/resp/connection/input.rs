@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::Slot;
+use sunstar_pool::{MemoryCharge, Part, Pool};
 use sunstar_wire::resp::{ParseStep, RequestParser, StreamingParser};
 
 use super::long_command::LongCommand;
-use crate::pool::{MemoryCharge, Part, Pool};
 use crate::protocol::IN_PLACE_PARSER_LIMITS;
 
 /// The maximum bytes of a command that is parsed in place: the largest value that fits a frame, plus overhead.

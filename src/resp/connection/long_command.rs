@@ -8,9 +8,9 @@ use std::num::NonZero;
 use std::ops::Range;
 
 use sunstar_commands::Id;
+use sunstar_pool::{MemoryCharge, Part, Pool};
 use sunstar_wire::resp::{Chunk, ProtocolError, StreamingParser};
 
-use crate::pool::{MemoryCharge, Part, Pool};
 use crate::protocol::{Args, OOM_ERROR, SharedBytes, VALUE_TOO_LARGE};
 
 pub(crate) const COMMAND_TOO_LARGE: &str =

@@ -77,8 +77,8 @@ pub(crate) struct PipelineBatch {
     pub(super) raw_reads: Vec<u8>,
     /// Commands before this reply position may not be in `raw_reads`: they were long, or part of a transaction.
     pub(crate) first_raw_position: u64,
-    /// Whether the input begins with reads that have come back from the short way, so that they must take the usual one.
-    pub(crate) has_left_short_way: bool,
+    /// Whether the input begins with reads that have come back from the fast path, so that they must take the general path.
+    pub(crate) has_left_fast_path: bool,
     /// The batch's speculative reads. Once this is set, no other command is added.
     pub(crate) speculation: Option<Box<Speculation>>,
     /// The mean size of the last reads' replies. Its first value leaves no room for speculative reads.
@@ -115,7 +115,7 @@ impl Default for PipelineBatch {
             last_reply_bytes: 0,
             raw_reads: Vec::new(),
             first_raw_position: 0,
-            has_left_short_way: false,
+            has_left_fast_path: false,
             speculation: None,
             mean_reply_bytes: REPLY_BYTES_TARGET / FIRST_BATCH_READS_MAX,
             mean_weight: 0,
@@ -198,9 +198,9 @@ impl PipelineBatch {
         joins.then_some(plan)
     }
 
-    /// Whether a batch of `count` reads may take the short way, which neither speculates nor fetches long values.
+    /// Whether a batch of `count` reads may take the fast path, which neither speculates nor fetches long values.
     #[inline]
-    pub(crate) const fn fits_short_way(&self, count: usize) -> bool {
+    pub(crate) const fn fits_fast_path(&self, count: usize) -> bool {
         count <= self.reads_max && !self.reads_via_log.has_large_replies
     }
 

@@ -1,8 +1,7 @@
-//! A connection's share of its core's pool (`crate::pool`).
+//! A connection's share of its core's pool (`sunstar_pool`).
 
 use sunstar_base::Time;
-
-use crate::pool::{MemoryCharge, Part, Pool};
+use sunstar_pool::{MemoryCharge, Part, Pool};
 
 /// A command in flight is held this many times: in its frame, in the log's buffer, and on its way to other nodes.
 pub(super) const COPIES_IN_FLIGHT: usize = 3;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::Change;
+use sunstar_pool::MemoryCharge;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::chunked_output::CHUNK_BYTES_MIN;
 use super::replies::Replies;
 use super::state::Connection;
 use super::tracking::{Redirect, StaleKeys, TrackingMode, write_invalidation};
-use crate::pool::MemoryCharge;
 use crate::protocol::SharedBytes;
 
 impl Connection {

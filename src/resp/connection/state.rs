@@ -1,6 +1,7 @@
 //! The state of one connection, and the methods with which commands start and reply.
 
 use sunstar_acl::{DEFAULT_USER, Login};
+use sunstar_pool::{Part, Pool};
 
 use sunstar_base::{ConnectionId, Micros, Slot, Time};
 use sunstar_commands::{Command, Flags, Id};
@@ -24,7 +25,6 @@ use crate::plan::{
     ABORTED_REPLY, AccessMode, BatchRouting, ExecCallState, ExecReply, MultiState, Plan,
     SlotAccess, Traits,
 };
-use crate::pool::{Part, Pool};
 use crate::protocol::{
     Args, CallResult, EarlyExit, Failure, Rope, Verdict, split_exec_reply, write_encoded,
     write_failure,

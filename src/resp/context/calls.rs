@@ -3,11 +3,11 @@
 use sunstar_base::Micros;
 use sunstar_client::Options;
 use sunstar_client::core::{Core, Parked};
+use sunstar_pool::{MemoryCharge, Pool};
 
 use super::long_calls::LongCalls;
 use crate::connection::Pending;
 use crate::node::Settings;
-use crate::pool::{MemoryCharge, Pool};
 
 /// The gateway's embedded native client (*client core*), and the command that waits for each of its requests.
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 //! client: one that has read nothing for a moment. Its commands are buffered, or executed if their replies take less
 //! memory. At the limit reading stops, and the client is closed if it stays stuck.
 //!
-//! A client that holds much of the pool (`pooling`) and has been idle for ten seconds is closed when others need that memory.
+//! A client that holds much of the pool (`admission`) and has been idle for ten seconds is closed when others need that memory.
 //! No shorter time would do: TCP shows a slow reader's progress only in steps of 64 KiB or more.
 //!
 //! A pipeline's reads run in batches (`connection/speculation.rs`). The first has 16 reads, and that number doubles up to
@@ -14,6 +14,7 @@
 //! the client's hard output limit. They also stay narrower if the commands are longer than a sixteenth of their replies.
 
 use sunstar_base::Micros;
+use sunstar_pool::{MemoryCharge, Part};
 
 use super::drop_reason::DropReason;
 use super::output::Output;
@@ -24,7 +25,6 @@ use crate::connection::{
 };
 use crate::node::Parameter;
 use crate::plan::Transaction;
-use crate::pool::{MemoryCharge, Part};
 
 /// A client that has read no output for this long counts as stuck.
 const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
@@ -63,7 +63,7 @@ impl Context {
         }
         if self.pool.take_was_exhausted()
             || calls.client.lacks_room()
-            || self.lines.long.is_stalled(self.now)
+            || self.admission.long.is_stalled(self.now)
         {
             self.record_memory_shortage();
         }
@@ -95,7 +95,7 @@ impl Context {
         let hoards_long = self.is_long_part_wanted()
             && (is_unread || (is_unfinished || input.spools_upload()) && is_read);
         let begun = if is_read && !state.is_waiting() { state.short_need() } else { 0 };
-        let hoards_short = self.lines.short.is_stalled(self.now)
+        let hoards_short = self.admission.short.is_stalled(self.now)
             && begun.max(state.untaken_bytes(Part::Short)) > self.pool.threshold(Part::Short);
         (hoards_long || hoards_short)
             && self.now.since(state.last_progress_at()) >= STUCK_CLIENT_TIMEOUT
@@ -176,8 +176,8 @@ impl Context {
         }
         if self.is_client_stuck(state) && !is_too_long {
             if self.pool.long_room() == 0 {
-                // The pipeline may be larger than the pool, so its client needs the loan.
-                self.lines.long.admit(state.id, self.pool.long_bytes_max(), self.now);
+                // The pipeline may be larger than the pool, so its client needs the overdraft.
+                self.admission.long.admit(state.id, self.pool.long_bytes_max(), self.now);
             }
             if self.long_room_for(state) > 0 {
                 return false;
@@ -218,7 +218,7 @@ impl Context {
         let clients = self.outbox.connections_to_flush.len()
             + self.flow_control.connections_to_resume_copy.len();
         let share = CHUNK_BYTES_PER_TURN / clients.max(1);
-        // Sending frees memory, so it may use the room between the part's limit and its overdraft.
+        // Sending frees memory, so it may use the room between the part's limit and its excess.
         let room = self.pool.short_bytes_max().saturating_sub(self.pool.used(Part::Short));
         share.min(room / CHUNK_ROOM_DIVISOR).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES)
     }

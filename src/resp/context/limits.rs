@@ -5,13 +5,13 @@
 //! `SUBSCRIBE`, `CLIENT TRACKING ON BCAST`) cannot be throttled.
 
 use sunstar_base::{ConnectionId, Micros, Time};
+use sunstar_pool::Part;
 
 use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{CHUNK_BYTES_MIN, Connection, UNREAD_MAX};
 use crate::node::{ClientClass, Parameter, WITHOUT_PASSWORD_SETTING};
-use crate::pool::Part;
 
 /// How often clients are checked against their timeouts and limits.
 const CLIENT_CHECK_INTERVAL: Micros = Micros::from_secs(1);

@@ -1,4 +1,4 @@
-//! The frames of `GET`s that take the short way (`dispatch/local_reads.rs`).
+//! The frames of `GET`s that take the fast path (`dispatch/local_reads.rs`).
 
 use std::collections::VecDeque;
 
@@ -8,12 +8,12 @@ use sunstar_wire::client::{RequestBuilder, SealedRequest};
 
 use crate::connection::Pending;
 
-/// A core's reads on the short way.
+/// A core's reads on the fast path.
 #[derive(Default)]
 pub(crate) struct LocalReads {
     /// Whether the driver passes frames to this node's reactors.
     pub(crate) is_enabled: bool,
-    /// The group to which the batch that is being executed may take the short way.
+    /// The group to which the batch that is being executed may take the fast path.
     pub(crate) offered_group: Option<GroupId>,
     /// That batch's first command, from when the planner has admitted it until the others have joined it.
     pub(crate) admitted: Option<Pending>,

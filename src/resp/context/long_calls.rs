@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{Slot, Time};
 use sunstar_client::core::{Core, LongCall};
+use sunstar_pool::{MemoryCharge, Part, Pool};
 
-use crate::pool::{MemoryCharge, Part, Pool};
 use crate::protocol::{BYTES_AROUND_PAYLOAD_MAX, Rope, SharedBytes};
 
 /// The maximum bytes copied per event-loop turn when the fragments of long commands are joined into one buffer.

@@ -2,18 +2,18 @@
 //!
 //! A subsystem's functions take its own state, a [`Context`], and the state of lower subsystems where needed.
 
+mod admission;
+mod admission_queues;
 mod availability;
 mod calls;
 mod drop_reason;
 mod flow;
 mod limits;
-mod lines;
 mod local_reads;
 mod long_calls;
 mod messages;
 mod output;
 mod pause;
-mod pooling;
 mod resending;
 mod resume;
 mod service;

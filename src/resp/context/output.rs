@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use sunstar_acl::Edit;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_client::core::Action;
+use sunstar_pool::SpoolTask;
 use sunstar_wire::pubsub::ToBroker;
 
 use super::drop_reason::DropReason;
@@ -65,20 +66,8 @@ pub enum Output {
         /// The client's connection.
         connection: ConnectionId,
     },
-    /// Add a chunk to a blocked client's spool, a queue on the disk that ends with its connection. Then call `on_spool_done`.
-    Spool {
-        /// The client's connection.
-        connection: ConnectionId,
-        /// Input that is not executed yet.
-        bytes: Vec<u8>,
-        /// Whether the chunk goes to the front of the queue.
-        is_first: bool,
-    },
-    /// Take the first chunk out of a client's spool, and pass it to `on_spool_done`.
-    Unspool {
-        /// The client's connection.
-        connection: ConnectionId,
-    },
+    /// Perform a task on a client's spool, and pass its result to `on_spool_done`.
+    Spool(SpoolTask),
     /// Close a client's connection when all output was sent, then call `on_close`.
     Close {
         /// The client's connection.

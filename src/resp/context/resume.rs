@@ -25,7 +25,7 @@ impl Context {
 
     /// Removes a connection that has neither a client nor commands in flight, and unwatches its keys.
     pub(crate) fn remove_connection(&mut self, connection: ConnectionId) {
-        self.lines.leave(connection);
+        self.admission.leave(connection);
         if let Some(state) = self.connections.remove(connection) {
             self.unwatch(&state.multi.watched);
         }

@@ -3,7 +3,7 @@
 //! Other clients wait for the pool with their sockets unread. A blocked client cannot: the end of its input lies behind
 //! all that it has sent, and unless that is seen, an element is popped for nobody. So it is read on, into a *spool*.
 //!
-//! An upload that has the loan would keep all others waiting for as long as it trickles in. So what has arrived goes to the
+//! An upload that has the overdraft would keep all others waiting for as long as it trickles in. So what has arrived goes to the
 //! spool, and the rest follows it there. The whole command then asks for room anew, and needs it only at the disk's speed.
 //!
 //! ```text
@@ -14,15 +14,15 @@
 //! [`Part::Short`], so a slow disk makes the crowd wait.
 
 use sunstar_base::ConnectionId;
+use sunstar_pool::{Part, SpoolId, SpoolResult, SpoolTask};
 
 use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{BACKLOG_CHUNK_BYTES, Connection};
 use crate::node::Parameter;
-use crate::pool::Part;
 
-/// With this many chunks on their way, no more are read from sockets. They fit between the short part's limit and its overdraft.
+/// With this many chunks on their way, no more are read from sockets. They fit between the short part's limit and its excess.
 const TRANSFERS_MAX: usize = 32;
 
 /// A slow upload gathers 1/N of the long part's free room for one write. Small chunks would take long to read back.
@@ -37,7 +37,7 @@ impl Context {
         }
     }
 
-    /// Begins to spool the command that a slow borrower is sending, if that repays its loan of `part`. Returns whether it did.
+    /// Begins to spool the command that a slow holder is sending, if that repays its overdraft of `part`. Returns whether it did.
     pub(super) fn maybe_spool_upload(&mut self, connection: ConnectionId, part: Part) -> bool {
         let Some(mut state) = self.connections.take_out(connection) else { return false };
         let staying = if part == Part::Short {
@@ -61,20 +61,29 @@ impl Context {
 
     #[cold]
     fn begin_transfer(&mut self, state: &mut Connection) {
-        let connection = state.id;
-        let (output, bytes) = if state.input.backlog.is_transferring() {
+        let spool = SpoolId::Input(state.id);
+        let (task, bytes) = if state.input.backlog.is_transferring() {
             return;
         } else if let Some((bytes, is_first)) = self.take_chunk_to_spool(state) {
             let capacity = bytes.capacity();
-            (Output::Spool { connection, bytes, is_first }, capacity)
+            let push = if is_first { SpoolTask::PushFront } else { SpoolTask::Push };
+            (push(spool, bytes), capacity)
         } else if self.admit_unspooling(state) {
-            (Output::Unspool { connection }, state.input.backlog.next_spooled_bytes_max())
+            (SpoolTask::Pop(spool), state.input.backlog.next_spooled_bytes_max())
         } else {
             return;
         };
         state.input.backlog.begin_transfer(&self.pool, bytes);
         self.flow_control.spool_transfers += 1;
-        self.outbox.emit(output);
+        self.flow_control.spool_owners.insert(state.id);
+        self.outbox.emit(Output::Spool(task));
+    }
+
+    /// Removes the spool of a client that has gone, if it has one.
+    pub(crate) fn remove_spool(&mut self, connection: ConnectionId) {
+        if self.flow_control.spool_owners.remove(&connection) {
+            self.outbox.emit(Output::Spool(SpoolTask::Remove(SpoolId::Input(connection))));
+        }
     }
 
     /// Takes the chunk that is due to go to a client's spool, and says whether to its front.
@@ -89,8 +98,8 @@ impl Context {
         state.input.take_upload_for_spool(gathered.max(self.pool.own_bytes()), command_max)
     }
 
-    /// Handles the end of a transfer: the bytes that came back, which are none after a write, or `None` for a failure.
-    pub(crate) fn end_transfer(&mut self, connection: ConnectionId, bytes: Option<&[u8]>) {
+    /// Handles the end of a transfer to or from a client's spool.
+    pub(crate) fn end_transfer(&mut self, connection: ConnectionId, result: &SpoolResult) {
         let flow = &mut self.flow_control;
         flow.spool_transfers -= 1;
         // A client that is woken may have nothing to spool, so the last transfer wakes all.
@@ -100,10 +109,14 @@ impl Context {
 
         let state = self.connections.get_mut(connection);
         let Some(state) = state.filter(|it| it.input.backlog.is_transferring()) else { return };
-        let Some(bytes) = bytes else {
-            use DropReason::{NoRoomForUpload, NoRoomWhileBlocked};
-            let reason = if state.may_block() { NoRoomWhileBlocked } else { NoRoomForUpload };
-            return self.outbox.emit(Output::Disconnect { connection, reason });
+        let bytes = match result {
+            SpoolResult::Pushed => &[][..],
+            SpoolResult::Popped(bytes) => bytes,
+            SpoolResult::Failed => {
+                use DropReason::{NoRoomForUpload, NoRoomWhileBlocked};
+                let reason = if state.may_block() { NoRoomWhileBlocked } else { NoRoomForUpload };
+                return self.outbox.emit(Output::Disconnect { connection, reason });
+            }
         };
         state.input.end_transfer(bytes);
         // The client was not idle: it was not read.
@@ -167,8 +180,8 @@ impl Context {
             && !state.is_waiting()
             && state.pool_share.awaited_part.is_none();
         if is_due
-            && !self.lines.lends_long_to(state.id)
-            && !self.lines.short.admit(state.id, state.short_need(), self.now)
+            && !self.admission.may_overdraw_long(state.id)
+            && !self.admission.short.admit(state.id, state.short_need(), self.now)
         {
             state.pool_share.awaited_part = Some(Part::Short);
             return false;

@@ -7,10 +7,11 @@ use sunstar_base::eviction::maxmemory;
 use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{ConnectionId, Rules, Slot, Time, WallTime};
 use sunstar_commands::{Command, Id};
+use sunstar_pool::Pool;
 
+use super::admission_queues::AdmissionQueues;
 use super::availability::NodeAvailability;
 use super::calls::EmbeddedClient;
-use super::lines::Lines;
 use super::local_reads::LocalReads;
 use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
@@ -19,7 +20,6 @@ use crate::node::{
     ALL_SLOTS, Listeners, Listing, Outages, Parameter, RedisMode, Settings, TopologyView,
 };
 use crate::plan::Steps;
-use crate::pool::Pool;
 use crate::protocol::Verdict;
 use crate::stats::Stats;
 
@@ -52,7 +52,7 @@ pub(crate) struct Context {
     pub(crate) postponed_clients: PostponedClients,
     pub(crate) flow_control: FlowControl,
     pub(crate) pool: Pool,
-    pub(crate) lines: Lines,
+    pub(crate) admission: AdmissionQueues,
     pub(crate) availability: NodeAvailability,
     /// When clients were last checked for being silent or slow.
     pub(super) clients_checked_at: Time,
@@ -84,6 +84,8 @@ pub(crate) struct FlowControl {
     /// The chunks on their way to or from spools, and the blocked clients that are not read until there are fewer.
     pub(crate) spool_transfers: usize,
     pub(super) spool_waiters: BTreeSet<ConnectionId>,
+    /// The clients that have had a spool, which is removed when they go.
+    pub(super) spool_owners: BTreeSet<ConnectionId>,
     pub(crate) speculation_load: Rc<SpeculationLoad>,
 }
 
@@ -121,7 +123,7 @@ impl Context {
             postponed_clients: PostponedClients::default(),
             flow_control: FlowControl::default(),
             local_reads: LocalReads::default(),
-            lines: Lines::new(&pool),
+            admission: AdmissionQueues::new(&pool),
             pool,
             availability: NodeAvailability::default(),
             clients_checked_at: Time(0),

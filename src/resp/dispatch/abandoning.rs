@@ -5,18 +5,18 @@
 //! reply does not fit the pool. The second time its size is known, and the connection waits for that much room.
 
 use sunstar_commands::Command;
+use sunstar_pool::{AdmissionQueue, Part, Pool};
 use sunstar_wire::resp::{ParseStep, RequestParser};
 
 use crate::commands::{ExecutionMode, execution_mode};
 use crate::connection::{Connection, Pending, ReplyMode};
 use crate::node_wide::Monitors;
-use crate::pool::{Line, Part, Pool};
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS};
 
 /// The state of a core on which it depends whether a reply is kept.
 pub(super) struct ReplyGate<'a> {
     pub(super) pool: &'a Pool,
-    pub(super) line: &'a Line,
+    pub(super) queue: &'a AdmissionQueue,
     pub(super) monitors: &'a Monitors,
 }
 
@@ -67,7 +67,7 @@ impl ReplyGate<'_> {
         let arrived = state.batch.arrived_reply_bytes(&state.replies) - overtaking;
         !self.pool.is_tight(Part::Short)
             || arrived + bytes <= state.pool_share.reserved_reply_bytes
-            || arrived == 0 && self.line.lends_to(state.id)
+            || arrived == 0 && self.queue.may_overdraw(state.id)
             || state.retained_bytes() + arrived + bytes <= self.pool.threshold(Part::Short)
     }
 }

@@ -59,7 +59,7 @@ impl Gateway {
         // No event announces a change of the users' freshness or of the pool's room, and chores depend on both.
         self.cx.update_availability(self.acl.users_freshness());
         self.cx.update_long_reply_budget();
-        self.cx.lines.may_wake = true;
+        self.cx.admission.may_wake = true;
         for chore in CHORES {
             if self.is_due(chore) {
                 self.do_chore(chore);
@@ -99,7 +99,7 @@ impl Gateway {
     fn is_due(&self, chore: Chore) -> bool {
         let is_marked = match chore {
             Chore::CutOff => self.cx.is_lastingly_cut_off(),
-            Chore::Pool => self.cx.pool.is_overdrawn(),
+            Chore::Pool => self.cx.pool.has_excess(),
             Chore::Clients => self.cx.next_client_check_at() <= self.cx.now,
             _ => false,
         };
@@ -122,7 +122,7 @@ impl Gateway {
             Chore::PostponedCommands => cx.postponed_clients.retry_at,
             Chore::Copies => self.is_copying_large_payload().then_some(cx.now),
             Chore::PausedSockets => cx.flow_control.recheck_paused_clients_at,
-            Chore::Pool => (cx.lines.waiter_count() > 0).then(|| cx.now + POOL_CHECK_INTERVAL),
+            Chore::Pool => (cx.admission.waiter_count() > 0).then(|| cx.now + POOL_CHECK_INTERVAL),
             Chore::Pops => self.pop_delivery.deadline(),
             Chore::Libraries => self.scripts.loader.is_busy().then_some(cx.now),
             // These ticks also keep the gateway's time fresh for when a connection closes.
@@ -151,7 +151,7 @@ impl Gateway {
             Chore::ClientPause | Chore::PostponedCommands => cx.resume_postponed_if_due(),
             Chore::Copies => self.continue_copies(),
             Chore::PausedSockets => cx.check_paused_clients(),
-            Chore::Pool => cx.close_overdrawing_clients(),
+            Chore::Pool => cx.close_clients_in_excess(),
             Chore::Pops => {
                 self.pop_delivery.finish_half_close_probes(cx);
                 self.pop_delivery.retry_push_backs(cx);

@@ -146,7 +146,11 @@ impl Gateway {
             clients: clients().filter(|client| !client.is_disconnected).count(),
             blocked_clients: clients().filter(|client| client.is_blocked()).count(),
             client_bytes: clients().map(Connection::memory_usage).sum(),
-            pool: [self.cx.pool.total_used(), self.cx.pool.size(), self.cx.lines.waiter_count()],
+            pool: [
+                self.cx.pool.total_used(),
+                self.cx.pool.size(),
+                self.cx.admission.waiter_count(),
+            ],
             largest_client_buffers: (
                 clients().map(|client| client.input.unexecuted_bytes()).max().unwrap_or(0),
                 clients().map(|client| client.replies.unread_bytes()).max().unwrap_or(0),

@@ -3,6 +3,7 @@
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
+use sunstar_pool::Part;
 
 use super::abandoning::ReplyGate;
 use super::restores::reply_loading_if_closed;
@@ -13,7 +14,6 @@ use crate::connection::{
 use crate::context::{DropReason, Output};
 use crate::gateway::Gateway;
 use crate::plan::AccessMode;
-use crate::pool::Part;
 use crate::protocol::{
     CallResult, Failure, Refusal, SharedBytes, reply_or_failure, split_exec_reply,
 };
@@ -131,8 +131,8 @@ impl Gateway {
                 self.cx.outbox.answered_connections.push(pending.connection);
             }
             let Some(state) = &mut current else { continue };
-            let (pool, line, monitors) = (&self.cx.pool, &self.cx.lines.short, &self.monitors);
-            let gate = ReplyGate { pool, line, monitors };
+            let (pool, queue, monitors) = (&self.cx.pool, &self.cx.admission.short, &self.monitors);
+            let gate = ReplyGate { pool, queue, monitors };
             if gate.maybe_abandon(state, &pending, result_bytes(&completion.outcome))
                 || state.batch.requeue_if_retryable(&pending, &completion)
             {
@@ -190,10 +190,10 @@ impl Gateway {
         let has_waited = self.cx.now.since(pending.start).0
             >= self.cx.settings.command_timeout.0 / 2
             && (self.cx.calls.client.fetching() > 0 || self.cx.connections.have_long_replies());
-        let (pool, line, monitors) = (&self.cx.pool, &self.cx.lines.short, &self.monitors);
+        let (pool, queue, monitors) = (&self.cx.pool, &self.cx.admission.short, &self.monitors);
         let state = self.cx.connections.get_mut(pending.connection).filter(|_| has_waited);
         let waits =
-            state.is_some_and(|it| ReplyGate { pool, line, monitors }.maybe_repeat(it, pending));
+            state.is_some_and(|it| ReplyGate { pool, queue, monitors }.maybe_repeat(it, pending));
         self.cx.outbox.answered_connections.extend(waits.then_some(pending.connection));
         waits
     }
@@ -227,13 +227,13 @@ impl Gateway {
         let timing = Timing { end: self.cx.wall_time(), elapsed: self.cx.now.since(pending.start) };
         let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };
         self.cx.outbox.answered_connections.push(pending.connection);
-        let (pool, line, monitors) = (&self.cx.pool, &self.cx.lines.short, &self.monitors);
+        let (pool, queue, monitors) = (&self.cx.pool, &self.cx.admission.short, &self.monitors);
         // A longer reply has got its room before it was fetched.
         let short_bytes = |reply: &SharedBytes| {
             Some(reply.len()).filter(|&it| it <= CLIENT_FRAME_BODY_MAX).unwrap_or(0)
         };
         let bytes = reply.as_ref().ok().map(short_bytes);
-        if (ReplyGate { pool, line, monitors }).maybe_abandon(state, &pending, bytes) {
+        if (ReplyGate { pool, queue, monitors }).maybe_abandon(state, &pending, bytes) {
             return;
         }
         let Pending { reply_position, no_reply, .. } = pending;
@@ -318,7 +318,7 @@ impl Gateway {
     fn next_chunk(&mut self, connection: ConnectionId) -> Option<Output> {
         let chunk_bytes = self.cx.chunk_bytes();
         let state = self.cx.connections.get_mut(connection)?;
-        // Backpressure limits smaller output, and messages are limited together (`close_overdrawing_clients`).
+        // Backpressure limits smaller output, and messages are limited together (`close_clients_in_excess`).
         let bytes = state.replies.out.len();
         if bytes > SEND_BYTES_MAX && !self.cx.pool.can_fit(bytes) {
             return Some(Output::Disconnect { connection, reason: DropReason::OverMemoryBudget });

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use sunstar_acl::LoginError;
 use sunstar_base::{AlignedBuf, Change, ConnectionId, Micros, NodeId, Rules, Time};
+use sunstar_pool::{Part, SpoolResult};
 use sunstar_txn::Unfinished;
 use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::ToGateway;
@@ -15,7 +16,6 @@ use crate::context::{LoadingProgress, Output};
 use crate::gateway::Gateway;
 use crate::node::{ChangeTime, NodeStats, Parameter, ParameterChange, RedisMode, TopologyView};
 use crate::plan::CrossGroupPolicy;
-use crate::pool::Part;
 use crate::routing::end_cross_group_wait;
 use crate::stats::{CrossGroupTotals, GatewayTotals};
 
@@ -172,11 +172,10 @@ impl Gateway {
         self.serve_client(connection, bytes);
     }
 
-    /// Handles the end of an [`Output::Spool`], with no bytes, or of an [`Output::Unspool`]. `None` means that it failed.
-    /// Call it once for each, also if the client has gone.
-    pub fn on_spool_done(&mut self, connection: ConnectionId, bytes: Option<&[u8]>, now: Time) {
+    /// Handles the result of an [`Output::Spool`]. Call it once for each result, also if the client has gone.
+    pub fn on_spool_done(&mut self, connection: ConnectionId, result: &SpoolResult, now: Time) {
         self.cx.advance_time(now);
-        self.cx.end_transfer(connection, bytes);
+        self.cx.end_transfer(connection, result);
     }
 
     /// Handles a client's half-close. The commands received so far are executed and answered, unless they would block,
@@ -201,7 +200,8 @@ impl Gateway {
 
     /// Handles a closed client connection. Its commands in flight continue.
     pub fn on_close(&mut self, connection: ConnectionId) {
-        self.cx.lines.leave(connection);
+        self.cx.admission.leave(connection);
+        self.cx.remove_spool(connection);
         self.pop_delivery.close_blocked_connection(&mut self.cx, connection);
         self.pop_delivery.push_back_undelivered(&mut self.cx, connection);
         self.monitors.end_monitor(&mut self.cx, connection);
@@ -237,7 +237,7 @@ impl Gateway {
     pub fn is_busy(&self) -> bool {
         self.has_work()
             || !self.cx.postponed_clients.connections.is_empty()
-            || self.cx.lines.waiter_count() > 0
+            || self.cx.admission.waiter_count() > 0
             || self.cx.flow_control.spool_transfers > 0
     }
 
@@ -380,7 +380,8 @@ impl Gateway {
                     self.feed_readers.send_reads(&mut self.cx);
                     continue;
                 }
-                if self.cx.lines.are_in_use() && std::mem::take(&mut self.cx.lines.may_wake) {
+                if self.cx.admission.are_in_use() && std::mem::take(&mut self.cx.admission.may_wake)
+                {
                     self.cx.wake_pool_waiters();
                     continue;
                 }
@@ -485,7 +486,7 @@ impl Gateway {
 
     /// Signals that this event-loop turn's replies are all passed on, so that cache invalidations may now follow them.
     pub fn end_turn(&mut self) {
-        self.cx.lines.may_wake = true;
+        self.cx.admission.may_wake = true;
         self.tracker.end_turn();
         self.invalidation_barriers.finish_caught_up_barriers();
     }

@@ -1,6 +1,7 @@
 //! Parses and executes a connection's commands, until one has to wait for those in flight.
 
 use sunstar_base::ConnectionId;
+use sunstar_pool::Part;
 use sunstar_wire::resp::{Limits, ParseStep, ProtocolError, RequestParser};
 
 use super::abandoning::is_keyed_read;
@@ -11,7 +12,6 @@ use crate::context::FlowControl;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::BatchRouting;
-use crate::pool::Part;
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, Verdict};
 
 const UNAUTHENTICATED_LIMITS: Limits =
@@ -170,7 +170,7 @@ impl Gateway {
         state.batch.start_accepting(self.router.orders_pipelines(&self.cx, state.mode()), map);
         self.cx.calls.client.share_stream(true);
         let (is_tight, queued) = (self.cx.pool.is_tight(Part::Short), state.queued_short_bytes());
-        self.offer_short_way(state, bytes, is_tight);
+        self.offer_fast_path(state, bytes, is_tight);
         while !state.is_closing {
             self.cx.calls.client.chain(state.batch.must_chain_next());
             if state.input.long_command.is_some() {
@@ -246,7 +246,7 @@ impl Gateway {
                         }
                         break;
                     } else if let Some(first) = self.cx.local_reads.admitted.take() {
-                        self.take_short_way(state, first, rest);
+                        self.take_fast_path(state, first, rest);
                         taken = bytes.len();
                         break;
                     }

@@ -1,4 +1,4 @@
-//! The *short way*, for a batch of nothing but `GET`s to one group that this node leads.
+//! The *fast path*, for a batch of nothing but `GET`s to one group that this node leads.
 //!
 //! ```text
 //!  input ─▶ first GET: admission, planner ─▶ all keys ─▶ a frame ─▶ read round, store ─▶ the reply's buffer
@@ -8,11 +8,12 @@
 //!
 //! The later commands differ from the first only in their keys, so they share its admission, its plan and its place among the
 //! replies. The client core is left out, and with it a ticket and an outcome for each command. So nothing here is retried: a
-//! read that gets no plain answer goes back into the input with all later ones, and takes the usual way. A read has no effect,
+//! read that gets no plain answer goes back into the input with all later ones, and takes the general path. A read has no effect,
 //! so the client cannot tell.
 
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{GroupId, Micros, Slot, Time, decimal};
+use sunstar_pool::Part;
 use sunstar_wire::client::{Answer, Outcome, ReplyView, Status};
 use sunstar_wire::resp::RequestParser;
 
@@ -21,27 +22,26 @@ use crate::connection::{Connection, LoggedArgs, Pending};
 use crate::context::LocalBatch;
 use crate::gateway::Gateway;
 use crate::plan::AccessMode;
-use crate::pool::Part;
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS};
 use crate::stats::Timing;
 
-/// A frame is given up after this fraction of a command's timeout, which only begins on the usual way.
+/// A frame is given up after this fraction of a command's timeout, which only begins on the general path.
 const TIMEOUT_DIVISOR: u64 = 8;
 
 impl Gateway {
-    /// Lets the commands in `bytes` take the short way if they qualify and the planner agrees.
+    /// Lets the commands in `bytes` take the fast path if they qualify and the planner agrees.
     #[inline]
-    pub(super) fn offer_short_way(&mut self, state: &mut Connection, bytes: &[u8], is_tight: bool) {
-        // Only the usual way keeps the room that a repeated read has reserved for its reply.
+    pub(super) fn offer_fast_path(&mut self, state: &mut Connection, bytes: &[u8], is_tight: bool) {
+        // Only the general path keeps the room that a repeated read has reserved for its reply.
         let is_crowded = is_tight || state.pool_share.awaited_reply_bytes > 0;
-        let may_be_short = !std::mem::take(&mut state.batch.has_left_short_way) && !is_crowded;
+        let may_be_fast = !std::mem::take(&mut state.batch.has_left_fast_path) && !is_crowded;
         self.cx.local_reads.offered_group =
-            self.short_way_for(state, bytes).filter(|_| may_be_short);
+            self.fast_path_for(state, bytes).filter(|_| may_be_fast);
     }
 
-    /// Returns the group to which the commands in `bytes` may take the short way.
+    /// Returns the group to which the commands in `bytes` may take the fast path.
     #[inline]
-    fn short_way_for(&self, state: &Connection, bytes: &[u8]) -> Option<GroupId> {
+    fn fast_path_for(&self, state: &Connection, bytes: &[u8]) -> Option<GroupId> {
         let (first_key, _) = split_get(bytes).filter(|_| self.cx.local_reads.is_enabled)?;
         let (view, is_single_group) = (&self.cx.topology, self.cx.is_single_group);
         let group = view.group_of(Slot::of_key(first_key));
@@ -54,7 +54,7 @@ impl Gateway {
             && is_repeatable(state, &self.monitors);
         let (mut rest, mut count) = (bytes, 0);
         while is_plain
-            && state.batch.fits_short_way(count + 1)
+            && state.batch.fits_fast_path(count + 1)
             && let Some((key, later)) = split_get(rest)
             && (is_single_group || view.group_of(Slot::of_key(key)) == group)
         {
@@ -65,7 +65,7 @@ impl Gateway {
     }
 
     /// Stages all commands of `bytes`, of which the `first` is admitted.
-    pub(super) fn take_short_way(&mut self, state: &mut Connection, first: Pending, bytes: &[u8]) {
+    pub(super) fn take_fast_path(&mut self, state: &mut Connection, first: Pending, bytes: &[u8]) {
         let group = self.cx.local_reads.offered_group.take().expect("it was offered");
         let keys = std::iter::successors(split_get(bytes), |(_, rest)| split_get(rest))
             .map(|(key, _)| key);
@@ -75,7 +75,7 @@ impl Gateway {
         self.cx.local_reads.stage(group, first, keys);
     }
 
-    /// Answers the batches of a frame that took the short way.
+    /// Answers the batches of a frame that took the fast path.
     pub(crate) fn on_local_reads_reply(&mut self, reply: &ReplyView<'_>) {
         let is_answered = reply.head.outcome == Outcome::Ok;
         let mut answers = reply.answers().filter(|_| is_answered);
@@ -85,13 +85,13 @@ impl Gateway {
         }
     }
 
-    /// Returns when the oldest frame on the short way is given up.
+    /// Returns when the oldest frame on the fast path is given up.
     pub(super) fn local_reads_deadline(&self) -> Option<Time> {
         let (_, sent_at) = self.cx.local_reads.oldest()?;
         Some(sent_at + Micros(self.cx.settings.command_timeout.0 / TIMEOUT_DIVISOR))
     }
 
-    /// Sends the reads of the frames that are overdue the usual way.
+    /// Sends the reads of the frames that are overdue on the general path.
     pub(super) fn give_up_local_reads(&mut self) {
         while self.local_reads_deadline().is_some_and(|at| at <= self.cx.now)
             && let Some((request_id, _)) = self.cx.local_reads.oldest()
@@ -128,7 +128,7 @@ impl Gateway {
         }
         if !unanswered.is_empty() {
             state.input.put_back(unanswered);
-            state.batch.has_left_short_way = true;
+            state.batch.has_left_fast_path = true;
         }
         state.batch.recycle_raw_reads(commands);
         if state.replies.out.capacity() == 0 {

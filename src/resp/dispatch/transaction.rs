@@ -3,6 +3,7 @@
 use sunstar_base::Slot;
 use sunstar_base::scope::database_of;
 use sunstar_commands::{Command, Flags, Id};
+use sunstar_pool::Part;
 use sunstar_wire::resp::{Limits, RequestParser};
 
 use crate::commands::write_script_call_in_multi;
@@ -11,7 +12,6 @@ use crate::context::write_scope_and_name;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::{AccessMode, ExecCallState, ExecProgress};
-use crate::pool::Part;
 use crate::protocol::{
     Args, ErrorClass, Failure, IN_PLACE_PARSER_LIMITS, OOM_ERROR, Verdict, declared_script_keys,
     keys,

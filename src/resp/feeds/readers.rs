@@ -5,6 +5,7 @@ use std::rc::{Rc, Weak};
 
 use sunstar_base::{Micros, Time};
 use sunstar_client::Reply;
+use sunstar_pool::Part;
 use sunstar_txn::locks::WaitNotice;
 
 use super::cohort::{Cohort, FeedQuery, Prefix};
@@ -13,7 +14,6 @@ use super::wait::{FeedWait, LINGER, Phase, RETRY_DELAY, submit};
 use crate::connection::{CHUNK_BYTES_MIN, FeedReader, SharedReply};
 use crate::context::Context;
 use crate::plan::AccessMode;
-use crate::pool::Part;
 use crate::protocol::{BAD_REPLY, CallResult, Failure, SharedBytes};
 
 /// How often readers whose reply did not fit the pool look for room.

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 
 use sunstar_base::call::exec_head;
-
-use crate::pool::{MemoryCharge, Part, Pool};
+use sunstar_pool::{MemoryCharge, Part, Pool};
 
 /// The most bytes of keys that one client may watch, with their signs.
 pub(crate) const WATCHED_BYTES_MAX: usize = 64 << 20;

@@ -4,12 +4,12 @@ use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, WallTime};
+use sunstar_pool::MemoryCharge;
 use sunstar_txn::coordinator::Method;
 
 use super::sources::{ScriptSource, ScriptSources};
 use super::summary::{CommandSummary, Traits, is_one_slot};
 use super::watch::{WatchedKey, encode_exec_header};
-use crate::pool::MemoryCharge;
 use crate::protocol::Rope;
 
 #[derive(Debug, Default)]

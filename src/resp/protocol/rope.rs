@@ -4,7 +4,7 @@
 use std::ops::{Deref, Range};
 use std::rc::Rc;
 
-use crate::pool::{MemoryCharge, Part, Pool};
+use sunstar_pool::{MemoryCharge, Part, Pool};
 
 /// Up to this size in bytes, a piece costs less to copy than to share.
 const COPIED_PIECE_BYTES_MAX: usize = 64;

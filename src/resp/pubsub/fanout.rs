@@ -8,6 +8,7 @@ use std::iter::{Peekable, RepeatN, repeat_n};
 
 use sunstar_base::ConnectionId;
 use sunstar_base::collections::Set;
+use sunstar_pool::Pool;
 use sunstar_wire::pubsub::{Kind, PubSubReply, Request};
 use sunstar_wire::resp::{Protocol, Writer};
 
@@ -15,7 +16,6 @@ use super::notifications::is_other_node_event;
 use super::state::{FanoutBudget, PubSub};
 use crate::context::{Context, DropReason, Output};
 use crate::node::Parameter;
-use crate::pool::Pool;
 use crate::protocol::SharedBytes;
 
 /// The glob matching steps that each subscribed pattern gets, even if others have spent the message batch's budget.

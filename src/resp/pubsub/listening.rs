@@ -5,6 +5,7 @@
 //! confirmed only when every broker of the node knows that the core listens again.
 
 use sunstar_base::CoreId;
+use sunstar_pool::Part;
 use sunstar_wire::pubsub::{Kind, Recipients, Request};
 
 use super::state::PubSub;
@@ -12,7 +13,6 @@ use super::subscriptions::SUBSCRIBE_NAMES;
 use super::waiter::{ResponseWaiter, SubscribeAck};
 use crate::connection::{Connection, DeferredReply};
 use crate::context::Context;
-use crate::pool::Part;
 use crate::protocol::Verdict;
 
 const NO_ROOM_ERROR: &str =
@@ -30,7 +30,7 @@ impl PubSub {
         kind: Kind,
         names: impl Iterator<Item = &'a [u8]>,
     ) -> Verdict {
-        if cx.pool.overdraft(Part::Pushed) > 0 {
+        if cx.pool.excess(Part::Pushed) > 0 {
             return state.fail(NO_ROOM_ERROR);
         }
         let start = state.replies.out.len();

@@ -4,6 +4,7 @@
 
 use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
+use sunstar_pool::Part;
 use sunstar_wire::pubsub::{BatchId, Kind};
 use sunstar_wire::retries::Timeout;
 
@@ -11,7 +12,6 @@ use super::fanout::{GLOB_STEPS_MIN, MISSED_MESSAGES_REASON};
 use super::state::{FanoutBudget, PartialMessage, PubSub};
 use crate::context::{Context, DropReason};
 use crate::node::Parameter;
-use crate::pool::Part;
 
 /// The gap between two pieces after which a message is dropped. Senders time out much sooner, so its sender has stopped.
 const PIECE_TIMEOUT: Micros = Micros::from_secs(30);

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::Micros;
+use sunstar_pool::Part;
 use sunstar_wire::pubsub::{Batch, BatchId, PubSubReply, Request};
 
 use super::fanout::{GLOB_STEPS_MIN, MISSED_MESSAGES_REASON};
 use super::state::{FanoutBudget, PubSub, ServedBatch};
 use crate::context::{Context, Output};
-use crate::pool::Part;
 
 /// How often in one turn messages are handed to a subscriber: a few milliseconds of work.
 const DELIVERIES_PER_TURN: usize = 32_768;

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::glob::Budget;
 use sunstar_base::{ConnectionId, Time};
+use sunstar_pool::MemoryCharge;
 use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, Kind, PubSubReply};
 
 use super::audience::Audience;
 use super::held_replies::HeldReplies;
 use super::waiter::ResponseWaiter;
 use crate::context::DropReason;
-use crate::pool::MemoryCharge;
 use crate::stats::PubSubCounts;
 
 #[derive(Debug, Default)]

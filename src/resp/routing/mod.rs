@@ -2,7 +2,7 @@
 //!
 //! | Route | Files |
 //! |---|---|
-//! | all | `admission` asks the planner; `keyed`, `scripts` and `keyspace` bring it the commands; `multi_step` drives the calls; `pooling` makes them wait for memory |
+//! | all | `admission` asks the planner; `keyed`, `scripts` and `keyspace` bring it the commands; `multi_step` drives the calls; `reply_room` makes them wait for memory |
 //! | one group | `keyed` and `scripts` without a buffer of their own; `atomic` and `multi_slot` for several slots |
 //! | locked batch | `locked/` |
 //! | validated read | `stamped_read`, `consistent_scan`, `lock_aware_scan`, `read_ahead` |
@@ -22,9 +22,9 @@ mod lock_aware_scan;
 mod locked;
 mod multi_slot;
 mod multi_step;
-mod pooling;
 mod read_ahead;
 mod registry;
+mod reply_room;
 mod resolver;
 mod scripts;
 mod stamped_read;

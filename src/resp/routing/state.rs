@@ -6,6 +6,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use sunstar_base::{ConnectionId, Slot, Time};
+use sunstar_pool::{MemoryCharge, Part};
 
 use super::commit::{TxnCommitBatcher, TxnContext};
 use super::local_scripts::SingleGroupScripts;
@@ -14,7 +15,6 @@ use crate::connection::{Connection, Pending, PopReply};
 use crate::context::Context;
 use crate::node::RedisMode;
 use crate::plan::{CrossGroupPolicy, ExecReply, RoutingPolicy, StepId, StepRequest, Steps};
-use crate::pool::{MemoryCharge, Part};
 use crate::protocol::{CallResult, Failure, StepResult};
 
 /// Sends each command on its planned route, and holds the commands in flight that take several calls.

@@ -1,10 +1,10 @@
 //! Many clients at once, each within its own limits, on a gateway whose pool they would overflow together.
 
 use sunstar_base::Change;
+use sunstar_pool::Pool;
 use sunstar_wire::pubsub::{Batch, BatchId, Kind, Request, ToGateway};
 
 use super::*;
-use crate::Pool;
 
 const POOL_BYTES: usize = 4 * MIB;
 
@@ -108,7 +108,7 @@ fn a_crowd_of_writers_waits_and_every_one_is_answered() {
     }
 }
 
-/// With the pool full of halves, each command would need a loan, and so a turn of its own.
+/// With the pool full of halves, each command would need an overdraft, and so a turn of its own.
 #[test]
 fn a_crowd_whose_commands_arrive_in_pieces_is_served_many_at_a_time() {
     let (mut env, clients) = Harness::with_crowd(600);
@@ -132,7 +132,7 @@ fn a_crowd_of_long_commands_takes_turns() {
     assert!(clients.iter().all(|&it| env.take_replies(it) == bulk(&text)));
 }
 
-/// Each outgrows the short part, so one borrows that while another has the loan of the long part.
+/// Each outgrows the short part, so one overdraws that while another has the overdraft of the long part.
 #[test]
 fn a_crowd_of_long_transactions_takes_turns() {
     let (mut env, clients) = Harness::with_crowd(8);
@@ -173,7 +173,7 @@ fn slow_uploads_hold_up_no_other_write() {
         env.trickle(&mut uploads, &upload, upload.len(), 0);
         env.serve_sockets(&mut uploads);
         assert!(slow.iter().all(|&it| env.take_replies(it) == reply) && env.closed.is_empty());
-        assert!(env.spools.values().all(VecDeque::is_empty));
+        assert!(env.spools.chunks.values().all(VecDeque::is_empty));
         assert_eq!(env.gateway.cx.pool.total_used(), 0);
     }
 }
@@ -197,7 +197,7 @@ fn an_upload_comes_back_from_the_spool_unchanged_wherever_it_was_cut() {
     let command = encode(&words);
     for cut in (command.len() - 22..command.len()).chain([1_300_000]) {
         let (mut env, mut upload) = with_spooled_upload(&command[..cut]);
-        let spooled = env.spools[&upload[0].client].iter().flatten();
+        let spooled = env.spools.chunks[&SpoolId::Input(upload[0].client)].iter().flatten();
         assert!(spooled.eq(&command.as_bytes()[..cut]), "cut at {cut}");
         upload[0].written = command.clone() + "PING\r\n";
         env.serve_sockets(&mut upload);
@@ -224,7 +224,10 @@ fn a_spooled_upload_ends_like_any_other_if_it_is_wrong_or_cut_short() {
     upload[0].written.extend([format!("${}\r\n", 4 * MIB), "v".repeat(2 * MIB)]);
     env.serve_sockets(&mut upload);
     assert!(env.take_replies(client).starts_with("-ERR command exceeds maximum allowed size"));
-    assert!(env.spools[&client].is_empty(), "the rest is skipped, and takes no disk");
+    assert!(
+        env.spools.chunks.values().all(VecDeque::is_empty),
+        "the rest is skipped, and takes no disk"
+    );
 }
 
 /// TCP shows that a client has read only when it has freed many KiB, so a slow one seems idle for seconds.
@@ -247,7 +250,11 @@ fn clients_that_read_a_little_every_few_seconds_are_not_closed() {
         (0..10).for_each(|_| _ = env.read_sockets(&mut late));
         assert_eq!(env.take_replies(*newcomer), "+OK\r\n");
     }
-    assert!(env.gateway.cx.lines.short.has_crowd() && env.closed.is_empty(), "{:?}", env.closed);
+    assert!(
+        env.gateway.cx.admission.short.has_crowd() && env.closed.is_empty(),
+        "{:?}",
+        env.closed
+    );
 }
 
 #[test]
@@ -266,7 +273,7 @@ fn a_lone_pipeline_that_is_written_before_it_is_read_may_exceed_the_pool() {
 }
 
 #[test]
-fn a_newcomer_passes_a_crowd_that_has_stalled_with_the_loan() {
+fn a_newcomer_passes_a_crowd_that_has_stalled_with_the_overdraft() {
     let (mut env, clients) = Harness::with_crowd(201);
     let (newcomer, crowd) = clients.split_first().expect("there are some");
     let mut stalled = sockets_with(crowd, &encode(&["SET", "k", &"v".repeat(10_000)])[..9_000]);

@@ -1,16 +1,13 @@
-//! One core's spools, which a single task serves in order, as in `io::disk`. They end with their process.
+//! One core's spools, whose tasks are served in order. They end with their process.
 
-use std::collections::VecDeque;
-
-use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Time};
-use sunstar_reactor::{SpoolId, SpoolResult, SpoolTask};
+use sunstar_pool::{MemorySpools, SpoolResult, SpoolTask};
 
 use super::{Disk, Operation};
 
 #[derive(Debug, Default)]
 pub(super) struct Spools {
-    chunks: VecMap<SpoolId, VecDeque<Vec<u8>>>,
+    stored: MemorySpools,
     /// When the newest task completes.
     busy_until: Time,
 }
@@ -21,22 +18,14 @@ impl Disk {
     /// # Panics
     /// If an empty spool is read.
     pub fn submit_spool_task(&mut self, now: Time, core: CoreId, task: SpoolTask) {
-        let is_full = self.is_full;
-        let chunks = &mut self.core_files_mut(core).spools.chunks;
-        let (spool, bytes, result) = match task {
-            SpoolTask::Push(spool, _) if is_full => (spool, 0, SpoolResult::Failed),
-            SpoolTask::Push(spool, chunk) => {
-                let bytes = chunk.len();
-                chunks.entry(spool).or_default().push_back(chunk);
-                (spool, bytes, SpoolResult::Pushed)
-            }
-            SpoolTask::Pop(spool) => {
-                let chunk = chunks.get_mut(&spool).and_then(VecDeque::pop_front);
-                let chunk = chunk.expect("only stored chunks are asked for");
-                (spool, chunk.len(), SpoolResult::Popped(chunk))
-            }
-            SpoolTask::Remove(spool) => return drop(chunks.remove(&spool)),
+        let (spool, is_full) = (task.spool(), self.is_full);
+        let pushed = match &task {
+            SpoolTask::Push(_, chunk) | SpoolTask::PushFront(_, chunk) if !is_full => chunk.len(),
+            _ => 0,
         };
+        let stored = &mut self.core_files_mut(core).spools.stored;
+        let Some(result) = stored.run_task(task, is_full) else { return };
+        let bytes = if let SpoolResult::Popped(chunk) = &result { chunk.len() } else { pushed };
         let took = if result == SpoolResult::Pushed {
             self.speed.write_time(bytes, true, &mut self.random)
         } else {
@@ -51,6 +40,6 @@ impl Disk {
 
     /// Returns how many spools the disk holds.
     pub fn spool_count(&self) -> usize {
-        self.all_core_files().iter().map(|files| files.spools.chunks.len()).sum()
+        self.all_core_files().iter().map(|files| files.spools.stored.chunks.len()).sum()
     }
 }

@@ -3,8 +3,8 @@
 use sunstar::base::limits::LONG_KEY_MAX;
 use sunstar::base::{ConnectionId, NodeId};
 use sunstar::kv::Limits;
+use sunstar::pool::Part;
 use sunstar::reactor::RamUsage;
-use sunstar::resp::Part;
 
 use crate::gateways::Gateways;
 

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use sunstar::base::ConnectionId;
-use sunstar::resp::Part;
+use sunstar::pool::Part;
 
 use crate::gateways::Gateways;
 

@@ -12,13 +12,14 @@ use std::ops::Range;
 
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_kv::{GarbageQueue, Machine};
+use sunstar_pool::SpoolTask;
 
 use self::outgoing::OutgoingSnapshots;
 use self::receiving::SnapshotReceiver;
 use self::stream::{LoadedSnapshot, SnapshotStream};
 use self::throttle::SnapshotThrottle;
 use super::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, retains_much};
-use crate::effects::{Effects, SnapshotWrite, SpoolTask};
+use crate::effects::{Effects, SnapshotWrite};
 
 /// The delay before the next snapshot after one has failed on a full disk.
 const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);

@@ -22,14 +22,13 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::window::{Sent, Window};
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_kv::Machine;
+use sunstar_pool::{SpoolId, SpoolResult, SpoolTask};
 use sunstar_wire::peer::{ChunkAck, PeerBody, SnapshotChunk};
 use sunstar_wire::retries::Repeat;
 
 use super::source::SnapshotSource;
 use super::spool::Spool;
 use super::stream::{CHUNK_BYTES, SnapshotStream};
-use crate::effects::{SpoolId, SpoolTask};
-use crate::input::SpoolResult;
 use crate::peers::Peers;
 use crate::state::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, IDLE_TIMEOUT};
 
@@ -254,7 +253,9 @@ impl OutgoingSnapshots {
             let bytes = source.stream.measure_retained_bytes(state(group), pages);
             let worst_case_bytes = source.stream.retained_bytes_max();
             if share.is_some_and(|share| bytes > share) && !self.failed_spools.contains(key) {
-                source.spool.get_or_insert_with(|| Spool::new(SpoolId { group, number: *id }));
+                source
+                    .spool
+                    .get_or_insert_with(|| Spool::new(SpoolId::Snapshot { group, number: *id }));
             }
             let is_undroppable = share.is_some() && source.spool.is_some()
                 || self.aborted_transfers.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
@@ -338,7 +339,9 @@ impl OutgoingSnapshots {
         id: SpoolId,
         result: SpoolResult,
     ) -> Option<NodeId> {
-        let (&key, transfer) = self.in_flight.iter_mut().find(|(_, it)| it.id == id.number)?;
+        let owns =
+            |transfer: &Transfer| transfer.source.spool.as_ref().is_some_and(|it| it.id == id);
+        let (&key, transfer) = self.in_flight.iter_mut().find(|(_, it)| owns(it))?;
         if transfer.source.spool.as_mut()?.complete_task(result) {
             return None;
         }

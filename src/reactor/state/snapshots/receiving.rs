@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use sunstar_base::{Index, NodeId, Term};
 use sunstar_kv::GarbageQueue;
+use sunstar_pool::SpoolTask;
 use sunstar_wire::peer::SnapshotChunk;
 
 use super::spool::Spool;
 use super::stream::SnapshotLoader;
-use crate::effects::SpoolTask;
 
 /// A snapshot being received from a leader. The transfer ends with that leader's term, unless `is_replacing_state`.
 #[derive(Default)]

@@ -9,10 +9,10 @@
 //! alone, however slow the follower is. The follower gets the same bytes either way.
 
 use sunstar_kv::GarbageQueue;
+use sunstar_pool::SpoolTask;
 
 use super::spool::{CHUNKS_AHEAD_MAX, Spool};
 use super::stream::SnapshotStream;
-use crate::effects::SpoolTask;
 
 /// A snapshot's unsent chunks. Their order is `partly_returned_chunk`, `spool`, then `stream` or `footer`.
 pub(super) struct SnapshotSource {

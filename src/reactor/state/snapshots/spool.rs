@@ -4,10 +4,9 @@
 //!   push ─▶ being written ─▶ stored ──read_ahead──▶ being read ─▶ ready ─▶ pop
 //! ```
 
-use std::collections::VecDeque;
+use sunstar_pool::{SpoolId, SpoolResult, SpoolTask};
 
-use crate::effects::{SpoolId, SpoolTask};
-use crate::input::SpoolResult;
+use std::collections::VecDeque;
 
 /// The chunks that are read or written ahead, so that the disk works while the core does.
 pub(super) const CHUNKS_AHEAD_MAX: usize = 4;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, Slot, SlotSet, Time, WallTime};
 use sunstar_kv::KeyCopyCache;
+use sunstar_pool::MemoryCharge;
 
 use super::home::DistantNodes;
 use super::script_killer::ScriptKiller;
 use crate::node::{Settings, TopologyView};
-use crate::pool::MemoryCharge;
 use crate::stats::CrossGroupTotals;
 
 #[derive(Debug)]

@@ -5,13 +5,13 @@ use std::rc::Rc;
 use sunstar_base::{GroupId, Micros, Slot, Time, WallTime};
 use sunstar_client::Rejection;
 use sunstar_kv::{Rehearsal, RehearsalConfig, ResumeContext};
+use sunstar_pool::MemoryCharge;
 use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure as Cause, Host, Method, Start};
 use sunstar_txn::rehearsal::{Cue, MessagesBySlot};
 use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
 
 use super::coordination::TxnContext;
 use crate::plan::{StepId, Steps};
-use crate::pool::MemoryCharge;
 use crate::protocol::{
     BAD_REPLY, CallResult, Failure, Refusal, Rope, SharedBytes, UNANSWERED_WRITE_FAILURE,
 };

@@ -243,7 +243,7 @@ fn an_ended_transfer_returns_its_stream_for_freeing() {
 
 #[test]
 fn waiting_for_the_spool_does_not_count_against_the_follower() {
-    let (mut outgoing, id) = (with_transfer(2), SpoolId { group: GROUP, number: 1 });
+    let (mut outgoing, id) = (with_transfer(2), SpoolId::Snapshot { group: GROUP, number: 1 });
     let source = &mut outgoing.in_flight.get_mut(&TRANSFER_KEY).expect("under way").source;
     source.spool = Some(Spool::new(id));
     assert!(source.maybe_spool_chunk(&mut Vec::new()));

@@ -1,22 +1,22 @@
-//! The lines in which a core's Redis clients wait for its pool.
+//! The queues in which a core's Redis clients wait for its pool.
 
 use sunstar_base::ConnectionId;
+use sunstar_pool::{AdmissionQueue, Part, Pool};
 
 use crate::connection::Connection;
-use crate::pool::{Line, Part, Pool};
 
 /// The connections that wait for the pool.
 #[derive(Debug)]
-pub(crate) struct Lines {
-    pub(crate) short: Line,
-    pub(crate) long: Line,
+pub(crate) struct AdmissionQueues {
+    pub(crate) short: AdmissionQueue,
+    pub(crate) long: AdmissionQueue,
     /// Whether a turn has passed since waiters were last woken. They take their room only in the next one.
     pub(crate) may_wake: bool,
 }
 
-impl Lines {
+impl AdmissionQueues {
     pub(super) fn new(pool: &Pool) -> Self {
-        let [short, long] = [Part::Short, Part::Long].map(|part| Line::new(pool, part));
+        let [short, long] = [Part::Short, Part::Long].map(|part| AdmissionQueue::new(pool, part));
         Self { short, long, may_wake: false }
     }
 
@@ -25,16 +25,16 @@ impl Lines {
         self.short.is_in_use() || self.long.is_in_use()
     }
 
-    /// Whether a connection has the loan of the long part. It then needs no other, or two borrowers could wait for each other.
-    pub(crate) fn lends_long_to(&self, connection: ConnectionId) -> bool {
-        self.long.lends_to(connection)
+    /// Whether a connection has the overdraft of the long part. It then needs no other, or two holders could wait for each other.
+    pub(crate) fn may_overdraw_long(&self, connection: ConnectionId) -> bool {
+        self.long.may_overdraw(connection)
     }
 
     pub(crate) fn waiter_count(&self) -> usize {
         self.short.waiter_count() + self.long.waiter_count()
     }
 
-    pub(super) fn of(&mut self, part: Part) -> &mut Line {
+    pub(super) fn of(&mut self, part: Part) -> &mut AdmissionQueue {
         if part == Part::Short { &mut self.short } else { &mut self.long }
     }
 
@@ -43,7 +43,7 @@ impl Lines {
         self.long.leave(connection);
     }
 
-    /// Ends the loans and waits that a connection no longer needs.
+    /// Ends the overdrafts and waits that a connection no longer needs.
     pub(super) fn leave_if_done(&mut self, state: &Connection, own_bytes: usize) {
         if state.awaits_element()
             || state.input.spools_upload() && state.input.long_command.is_none()

@@ -49,42 +49,42 @@ fn long_things_borrow_only_ram_that_is_free() {
 }
 
 #[test]
-fn the_smallest_are_woken_first_and_the_oldest_borrows() {
+fn the_smallest_are_woken_first_and_the_oldest_overdraws() {
     let pool = pool_of_full_node();
     let mut full = pool.charge(Part::Short, 64 * MIB);
-    let mut line = Line::new(&pool, Part::Short);
+    let mut queue = AdmissionQueue::new(&pool, Part::Short);
     let ids = [1, 2, 3, 4].map(ConnectionId);
     let sizes = [MIB, MIB, MIB, 5_000];
-    let admitted = [0, 1, 2, 3].map(|at| line.admit(ids[at], sizes[at], Time(at as u64)));
+    let admitted = [0, 1, 2, 3].map(|at| queue.admit(ids[at], sizes[at], Time(at as u64)));
     assert_eq!(admitted, [true, false, false, false]);
-    assert!(line.admit(ConnectionId(5), 100, Time(4)), "a small request never waits");
-    assert_eq!(line.wake(), []);
-    assert!(!line.is_stalled(Time(5)) && line.is_stalled(Time(5) + Micros::from_secs(1)));
+    assert!(queue.admit(ConnectionId(5), 100, Time(4)), "a small request never waits");
+    assert_eq!(queue.wake(), []);
+    assert!(!queue.is_stalled(Time(5)) && queue.is_stalled(Time(5) + Micros::from_secs(1)));
 
     full.set(63 * MIB);
-    assert_eq!(line.wake(), [ids[3]]);
-    line.leave(ids[0]);
-    assert_eq!(line.wake(), [ids[1]]);
-    assert!(line.admit(ids[1], MIB, Time(6)) && !line.admit(ids[2], MIB, Time(6)));
-    assert!(!line.admit(ConnectionId(6), MIB, Time(7)));
-    line.leave(ids[1]);
-    assert_eq!(line.wake(), [ConnectionId(6)], "every other loan goes to the newest");
+    assert_eq!(queue.wake(), [ids[3]]);
+    queue.leave(ids[0]);
+    assert_eq!(queue.wake(), [ids[1]]);
+    assert!(queue.admit(ids[1], MIB, Time(6)) && !queue.admit(ids[2], MIB, Time(6)));
+    assert!(!queue.admit(ConnectionId(6), MIB, Time(7)));
+    queue.leave(ids[1]);
+    assert_eq!(queue.wake(), [ConnectionId(6)], "every other overdraft goes to the newest");
 }
 
 #[test]
 fn requests_of_about_one_size_are_woken_oldest_first() {
     let pool = pool_of_full_node();
     let mut full = pool.charge(Part::Short, 64 * MIB);
-    let mut line = Line::new(&pool, Part::Short);
+    let mut queue = AdmissionQueue::new(&pool, Part::Short);
     for (id, less) in (0..).zip(0..4) {
-        line.admit(ConnectionId(id), 3 * MIB - less, Time(id));
+        queue.admit(ConnectionId(id), 3 * MIB - less, Time(id));
     }
     full.set(35 * MIB);
-    assert_eq!(line.wake(), [1, 2].map(ConnectionId), "the first borrows");
+    assert_eq!(queue.wake(), [1, 2].map(ConnectionId), "the first has the overdraft");
 }
 
 #[test]
-fn only_the_cause_of_an_overdraft_is_closed() {
+fn only_the_cause_of_an_excess_is_closed() {
     let pool = pool_of_full_node();
     let close = |part, sizes: &[usize], subscribes: bool| {
         let untaken = sizes.iter().map(|&mib| (mib * MIB, ConnectionId(mib as u64))).collect();

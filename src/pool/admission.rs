@@ -1,13 +1,13 @@
 //! The connections that wait for room in one part of a pool.
 //!
 //! Room goes to the smallest class of requests first, and within a class to the oldest. That alone would starve large
-//! ones, and would deadlock once half-read commands fill the part. So one connection at a time *borrows* what its next
-//! command needs, however full the part is. The loan goes in turn to the oldest waiter, so that none starves, and to the
+//! ones, and would deadlock once half-read commands fill the part. So one connection at a time gets an *overdraft*: it may take what its next
+//! command needs, however full the part is. The overdraft goes in turn to the oldest waiter, so that none starves, and to the
 //! newest, which need not belong to the crowd.
 //!
-//! A loan must not last as long as its client likes. A *slow* borrower has kept the node waiting for a moment in all,
-//! whether it sends and reads little or nothing. It keeps what it holds, and its loan passes on. Once the part is too full
-//! for that, one newcomer at a time borrows beside it, as its *guest*.
+//! An overdraft must not last as long as its client likes. A *slow* holder has kept the node waiting for a moment in all,
+//! whether it sends and reads little or nothing. It keeps what it holds, and its overdraft passes on. Once the part is too full
+//! for that, one newcomer at a time gets a second overdraft beside it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +15,10 @@ use sunstar_base::{ConnectionId, Micros, Time};
 
 use super::accounts::{Part, Pool};
 
-/// A line in which somebody has waited this long is stalled: whoever holds room idly is in the way.
+/// A queue in which somebody has waited this long is stalled: whoever holds room idly is in the way.
 const STALLED_AFTER: Micros = Micros::from_secs(1);
 
-/// How long a borrower may keep the node waiting for its client before it is slow.
+/// How long a holder may keep the node waiting for its client before it is slow.
 const SLOW_AFTER: Micros = Micros::from_millis(100);
 
 /// This many waiters are a crowd.
@@ -26,7 +26,7 @@ const CROWD_WAITERS_MIN: usize = 16;
 
 /// The connections that wait for one [`Part`], and those that may exceed it.
 #[derive(Debug)]
-pub struct Line {
+pub struct AdmissionQueue {
     pool: Pool,
     part: Part,
     /// Each connection's need in bytes, and when it first asked. A connection that is woken stays until it is admitted,
@@ -35,22 +35,22 @@ pub struct Line {
     /// The requests that wait to be woken, in two orders.
     by_size: BTreeSet<(u32, Time, ConnectionId)>,
     by_age: BTreeSet<(Time, ConnectionId)>,
-    loan: Option<Loan>,
-    guest_loan: Option<Loan>,
-    /// Whether the next loan goes to the newest waiter.
-    lends_to_newest: bool,
+    overdraft: Option<Overdraft>,
+    second_overdraft: Option<Overdraft>,
+    /// Whether the next overdraft goes to the newest waiter.
+    grants_to_newest: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Loan {
+struct Overdraft {
     connection: ConnectionId,
-    /// How long the node has waited for the client, as of `timed_at`. [`Line::time_loans`] advances both.
+    /// How long the node has waited for the client, as of `timed_at`. [`AdmissionQueue::time_overdrafts`] advances both.
     waited: Micros,
     timed_at: Option<Time>,
 }
 
-impl Line {
-    /// Creates an empty line.
+impl AdmissionQueue {
+    /// Creates an empty queue.
     pub fn new(pool: &Pool, part: Part) -> Self {
         let (requests, by_size, by_age) = Default::default();
         Self {
@@ -59,9 +59,9 @@ impl Line {
             requests,
             by_size,
             by_age,
-            loan: None,
-            guest_loan: None,
-            lends_to_newest: false,
+            overdraft: None,
+            second_overdraft: None,
+            grants_to_newest: false,
         }
     }
 
@@ -69,11 +69,11 @@ impl Line {
     /// Its wait counts from `since`, unless it has asked before.
     pub fn admit(&mut self, connection: ConnectionId, bytes: usize, since: Time) -> bool {
         let since = self.remove_request(connection).unwrap_or(since);
-        if self.lends_to(connection) || bytes <= self.pool.threshold(self.part) {
+        if self.may_overdraw(connection) || bytes <= self.pool.threshold(self.part) {
             return true;
         }
-        if self.loan.is_none() && self.by_age.is_empty() {
-            self.loan = Some(Loan::new(connection));
+        if self.overdraft.is_none() && self.by_age.is_empty() {
+            self.overdraft = Some(Overdraft::new(connection));
             return true;
         }
         self.requests.insert(connection, (bytes, since));
@@ -82,32 +82,33 @@ impl Line {
         false
     }
 
-    /// Forgets a connection that has finished its command or is gone, and ends its loan.
+    /// Forgets a connection that has finished its command or is gone, and ends its overdraft.
     pub fn leave(&mut self, connection: ConnectionId) {
-        self.loan.take_if(|it| it.connection == connection);
-        self.guest_loan.take_if(|it| it.connection == connection);
+        self.overdraft.take_if(|it| it.connection == connection);
+        self.second_overdraft.take_if(|it| it.connection == connection);
         self.remove_request(connection);
     }
 
-    /// Counts the time since the last call against each borrower whose client the node waits for. Returns the slow ones.
-    pub fn time_loans(
+    /// Counts the time since the last call against each holder whose client the node waits for. Returns the slow ones.
+    pub fn time_overdrafts(
         &mut self,
         now: Time,
         awaits_client: impl Fn(ConnectionId) -> bool,
     ) -> impl Iterator<Item = ConnectionId> + 'static {
-        let slow = [&mut self.loan, &mut self.guest_loan].map(|loan| {
-            let loan = loan.as_mut()?;
-            let span = now.since(loan.timed_at.replace(now).unwrap_or(now));
-            awaits_client(loan.connection).then(|| loan.waited.0 += span.0)?;
-            (loan.waited >= SLOW_AFTER).then_some(loan.connection)
+        let slow = [&mut self.overdraft, &mut self.second_overdraft].map(|overdraft| {
+            let overdraft = overdraft.as_mut()?;
+            let span = now.since(overdraft.timed_at.replace(now).unwrap_or(now));
+            awaits_client(overdraft.connection).then(|| overdraft.waited.0 += span.0)?;
+            (overdraft.waited >= SLOW_AFTER).then_some(overdraft.connection)
         });
         slow.into_iter().flatten()
     }
 
-    /// Ends a slow borrower's loan if another waits for it, and the part has room for what this one keeps.
-    pub fn pass_loan_on(&mut self, slow: ConnectionId) {
-        let is_guest = self.guest_loan.is_some_and(|it| it.connection == slow);
-        if !self.by_age.is_empty() && self.pool.has_room_for_another_loan(self.part, is_guest) {
+    /// Ends a slow holder's overdraft if another waits for it, and the part has room for what this one keeps.
+    pub fn pass_overdraft_on(&mut self, slow: ConnectionId) {
+        let is_second = self.second_overdraft.is_some_and(|it| it.connection == slow);
+        if !self.by_age.is_empty() && self.pool.has_room_for_another_overdraft(self.part, is_second)
+        {
             self.leave(slow);
         }
     }
@@ -128,15 +129,15 @@ impl Line {
             promised += bytes;
             woken.push(connection);
         }
-        let next = if self.lends_to_newest { self.by_age.last() } else { self.by_age.first() };
-        if let Some(&(_, connection)) = next.filter(|_| self.loan.is_none()) {
+        let next = if self.grants_to_newest { self.by_age.last() } else { self.by_age.first() };
+        if let Some(&(_, connection)) = next.filter(|_| self.overdraft.is_none()) {
             self.remove_request(connection);
-            (self.loan, self.lends_to_newest) =
-                (Some(Loan::new(connection)), !self.lends_to_newest);
+            (self.overdraft, self.grants_to_newest) =
+                (Some(Overdraft::new(connection)), !self.grants_to_newest);
             woken.push(connection);
-        } else if let Some(connection) = self.next_guest() {
+        } else if let Some(connection) = self.next_for_second_overdraft() {
             self.remove_request(connection);
-            self.guest_loan = Some(Loan::new(connection));
+            self.second_overdraft = Some(Overdraft::new(connection));
             woken.push(connection);
         }
         woken
@@ -157,28 +158,30 @@ impl Line {
         self.by_age.first().is_some_and(|&(since, _)| now.since(since) >= STALLED_AFTER)
     }
 
-    /// Whether any connection waits, was woken, or borrows.
+    /// Whether any connection waits, was woken, or has an overdraft.
     #[inline]
     pub fn is_in_use(&self) -> bool {
-        self.loan.is_some() || self.guest_loan.is_some() || !self.requests.is_empty()
+        self.overdraft.is_some() || self.second_overdraft.is_some() || !self.requests.is_empty()
     }
 
-    pub(crate) fn borrowers(&self) -> impl Iterator<Item = ConnectionId> + 'static {
-        [self.loan, self.guest_loan].into_iter().flatten().map(|it| it.connection)
+    /// The connections that may exceed the part.
+    pub fn overdraft_holders(&self) -> impl Iterator<Item = ConnectionId> + 'static {
+        [self.overdraft, self.second_overdraft].into_iter().flatten().map(|it| it.connection)
     }
 
-    pub(crate) fn lends_to(&self, connection: ConnectionId) -> bool {
-        self.borrowers().any(|it| it == connection)
+    /// Whether a connection may exceed the part.
+    pub fn may_overdraw(&self, connection: ConnectionId) -> bool {
+        self.overdraft_holders().any(|it| it == connection)
     }
 
-    /// Returns the waiter that may borrow beside a slow borrower. A crowd's own members would only use up the last room.
-    fn next_guest(&self) -> Option<ConnectionId> {
+    /// Returns the waiter that gets the second overdraft, beside a slow holder. A crowd's own members would only use up the last room.
+    fn next_for_second_overdraft(&self) -> Option<ConnectionId> {
         let (&(since, newest), is_long) = (self.by_age.last()?, self.part == Part::Long);
-        let is_invited = self.guest_loan.is_none()
-            && self.loan?.waited >= SLOW_AFTER
+        let is_granted = self.second_overdraft.is_none()
+            && self.overdraft?.waited >= SLOW_AFTER
             && (!self.has_crowd() || self.is_stalled(since))
-            && (is_long || self.pool.has_room_for_another_loan(self.part, true));
-        is_invited.then_some(newest)
+            && (is_long || self.pool.has_room_for_another_overdraft(self.part, true));
+        is_granted.then_some(newest)
     }
 
     /// Removes a connection's request, and returns when it first asked.
@@ -190,7 +193,7 @@ impl Line {
     }
 }
 
-impl Loan {
+impl Overdraft {
     const fn new(connection: ConnectionId) -> Self {
         Self { connection, waited: Micros(0), timed_at: None }
     }

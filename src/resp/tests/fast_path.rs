@@ -1,13 +1,13 @@
-//! Tests the short way. Its answers are made by hand, and the usual way leads to the fake cluster, so replies show their way.
+//! Tests the fast path. Its answers are made by hand, and the general path leads to the fake cluster, so replies show their way.
 
 use sunstar_base::{Index, SessionId};
+use sunstar_pool::Part;
 use sunstar_wire::client::{
     Answer, Outcome, ReplyBuilder, ReplyHead, Request, Status, parse_request,
 };
 use sunstar_wire::frame::scan_trusted;
 
 use super::*;
-use crate::pool::Part;
 
 const SHORT: &str = "$5\r\nshort\r\n";
 const USUAL: &str = "$5\r\nusual\r\n";
@@ -30,7 +30,7 @@ fn begin(env: &mut Harness, client: ConnectionId, text: &str) {
     assert_eq!(env.take_replies(client), "");
 }
 
-/// Returns the ID and the keys of each frame that takes the short way.
+/// Returns the ID and the keys of each frame that takes the fast path.
 fn take_frames(env: &mut Harness) -> Vec<(u64, Vec<String>)> {
     let mut frames = Vec::new();
     env.gateway.cx.local_reads.send(env.now, |bytes| {
@@ -55,7 +55,7 @@ fn answer(env: &mut Harness, request: u64, outcome: Outcome, statuses: &[Status]
 }
 
 #[test]
-fn clients_share_a_frame_and_each_goes_the_usual_way_from_its_first_odd_answer() {
+fn clients_share_a_frame_and_each_goes_the_general_path_from_its_first_odd_answer() {
     let (mut env, [first, second]) = start();
     begin(&mut env, first, &gets(&["{a}3", "{a}1", "{a}2"]));
     begin(&mut env, second, &gets(&["{a}2", "{a}1"]));
@@ -73,7 +73,7 @@ fn clients_share_a_frame_and_each_goes_the_usual_way_from_its_first_odd_answer()
 }
 
 #[test]
-fn a_refused_or_overdue_frame_goes_the_usual_way_and_a_late_answer_is_ignored() {
+fn a_refused_or_overdue_frame_goes_the_general_path_and_a_late_answer_is_ignored() {
     let (mut env, [client]) = start();
     let pipeline = gets(&["{a}1", "{a}2"]);
     begin(&mut env, client, &pipeline);
@@ -95,9 +95,9 @@ fn a_refused_or_overdue_frame_goes_the_usual_way_and_a_late_answer_is_ignored() 
     assert_eq!(env.take_replies(client), "", "these reads were sent later");
 }
 
-/// The pool is tight only while the read is in flight, so the short way would be open again at every attempt.
+/// The pool is tight only while the read is in flight, so the fast path would be open again at every attempt.
 #[test]
-fn a_read_whose_reply_had_no_room_is_repeated_the_usual_way() {
+fn a_read_whose_reply_had_no_room_is_repeated_the_general_path() {
     let (mut env, [client]) = start();
     let (key, value) = (format!("{{a}}{}", "k".repeat(4_000)), "v".repeat(1 << 20));
     assert_eq!(env.send(client, &encode(&["SET", &key, &value])), "+OK\r\n");
@@ -134,7 +134,7 @@ fn only_a_batch_of_plain_gets_to_one_group_that_is_led_here_takes_it() {
     ] {
         env.gateway.on_input(client, text.as_bytes(), env.now);
         assert_eq!(take_frames(&mut env), [], "{text}");
-        // Only the first batch is tested: the end of a long pipeline may take the short way.
+        // Only the first batch is tested: the end of a long pipeline may take the fast path.
         env.gateway.cx.local_reads.is_enabled = false;
         assert_eq!(env.send(client, ""), replies);
         env.gateway.cx.local_reads.is_enabled = true;

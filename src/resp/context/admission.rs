@@ -1,15 +1,15 @@
-//! Makes Redis clients wait for room in the core's pool (`crate::pool`), and closes those that keep it from others.
+//! Makes Redis clients wait for room in the core's pool (`sunstar_pool`), and closes those that keep it from others.
 //!
 //! A client is asked at three points, and only while the pool is tight: before its socket is read, before a command is
 //! executed, and when a read's reply arrives. A reply that does not fit is dropped, and its read runs again later.
 
 use sunstar_base::ConnectionId;
+use sunstar_pool::Part;
 
 use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{CHUNK_BYTES, COMMAND_OVERHEAD_BYTES, Connection};
-use crate::pool::Part;
 
 impl Context {
     /// Returns how many bytes of a client's socket may be read while the pool is tight. With 0 the socket is paused.
@@ -24,20 +24,22 @@ impl Context {
             self.read_ahead_room(&state).min(first)
         } else if state.pool_share.awaited_part == Some(Part::Long) {
             0
-        } else if state.input.long_command.is_some() || self.lines.lends_long_to(connection) {
+        } else if state.input.long_command.is_some() || self.admission.may_overdraw_long(connection)
+        {
             CHUNK_BYTES
         } else if state.batch.in_flight > 0 {
             self.read_ahead_room(&state).min(first)
         } else if state.input.unexecuted_bytes() < state.pool_share.reserved_command_bytes
-            || self.lines.short.admit(connection, state.short_need(), self.now)
+            || self.admission.short.admit(connection, state.short_need(), self.now)
         {
-            let reads_ahead = state.replies.is_full && self.lines.short.lends_to(connection);
+            let reads_ahead =
+                state.replies.is_full && self.admission.short.may_overdraw(connection);
             if reads_ahead { CHUNK_BYTES } else { state.input.missing_bytes() + first }
         } else {
             0
         };
         if bytes == 0 && state.may_block() {
-            // It waits in no line. It is served again when its command blocks or ends, or when the disk is ready.
+            // It waits in no queue. It is served again when its command blocks or ends, or when the disk is ready.
             self.hurry_blocking_command(&state);
             self.set_paused(&mut state, true);
         } else if bytes == 0 {
@@ -81,8 +83,8 @@ impl Context {
         let is_reserved =
             taken == 0 && length.max(reply) <= state.pool_share.reserved_command_bytes;
         let is_admitted = is_reserved
-            || self.lines.lends_long_to(state.id)
-            || self.lines.short.admit(state.id, need, since);
+            || self.admission.may_overdraw_long(state.id)
+            || self.admission.short.admit(state.id, need, since);
         if !is_admitted {
             state.pool_share.awaited_part.get_or_insert(Part::Short);
             state.pool_share.awaited_reply_bytes = reply;
@@ -94,13 +96,13 @@ impl Context {
     #[inline]
     pub(crate) fn reset_pool_wait(&mut self, state: &mut Connection) {
         state.pool_share.awaited_part.take_if(|part| *part == Part::Short);
-        if self.lines.are_in_use() {
-            self.lines.leave_if_done(state, self.pool.own_bytes());
+        if self.admission.are_in_use() {
+            self.admission.leave_if_done(state, self.pool.own_bytes());
         }
     }
 
     /// Sets room aside for the rest of a half-read command, if the tight pool has it. Otherwise a crowd would fill the pool
-    /// with the halves of all its commands, and then go on only one loan at a time.
+    /// with the halves of all its commands, and then go on only one overdraft at a time.
     #[cold]
     fn reserve_for_command(&self, state: &mut Connection) {
         let missing = state.input.missing_bytes();
@@ -120,24 +122,26 @@ impl Context {
             self.reserve_for_command(state);
         }
         let need = state.long_need();
-        if need > 0 && !self.lines.long.admit(state.id, need, self.now) {
+        if need > 0 && !self.admission.long.admit(state.id, need, self.now) {
             state.pool_share.awaited_part = Some(Part::Long);
         } else {
             state.pool_share.awaited_part.take_if(|part| *part == Part::Long);
         }
     }
 
-    /// Ends the loans that are repaid, and serves the waiters for which there is room.
+    /// Ends the overdrafts that are repaid, and serves the waiters for which there is room.
     #[cold]
     pub(crate) fn wake_pool_waiters(&mut self) {
-        for borrower in self.lines.short.borrowers().chain(self.lines.long.borrowers()) {
-            if let Some(state) = self.connections.get(borrower) {
-                self.lines.leave_if_done(state, self.pool.own_bytes());
+        for holder in
+            self.admission.short.overdraft_holders().chain(self.admission.long.overdraft_holders())
+        {
+            if let Some(state) = self.connections.get(holder) {
+                self.admission.leave_if_done(state, self.pool.own_bytes());
             }
         }
-        self.end_slow_loans(Part::Short);
-        self.end_slow_loans(Part::Long);
-        for connection in [self.lines.short.wake(), self.lines.long.wake()].concat() {
+        self.end_slow_overdrafts(Part::Short);
+        self.end_slow_overdrafts(Part::Long);
+        for connection in [self.admission.short.wake(), self.admission.long.wake()].concat() {
             if let Some(state) = self.connections.get_mut(connection) {
                 // The client was not idle: it was not read.
                 state.client.last_active = self.now;
@@ -146,21 +150,21 @@ impl Context {
         }
     }
 
-    /// Takes a part's loans from slow clients if others need the room. An upload gives back what it holds, too.
-    fn end_slow_loans(&mut self, part: Part) {
-        let is_wanted = self.lines.of(part).waiter_count() > 0
+    /// Takes a part's overdrafts from slow clients if others need the room. An upload gives back what it holds, too.
+    fn end_slow_overdrafts(&mut self, part: Part) {
+        let is_wanted = self.admission.of(part).waiter_count() > 0
             || part == Part::Long && self.is_long_part_wanted();
         let awaits_client = |id| self.connections.get(id).is_some_and(Connection::awaits_client);
-        for slow in self.lines.of(part).time_loans(self.now, awaits_client) {
+        for slow in self.admission.of(part).time_overdrafts(self.now, awaits_client) {
             if is_wanted && !self.maybe_spool_upload(slow, part) {
-                self.lines.of(part).pass_loan_on(slow);
+                self.admission.of(part).pass_overdraft_on(slow);
             }
         }
     }
 
     /// The bytes by which a client's buffered pipeline and replies may still grow.
     pub(crate) fn long_room_for(&self, state: &Connection) -> usize {
-        if self.lines.lends_long_to(state.id) {
+        if self.admission.may_overdraw_long(state.id) {
             self.pool.long_bytes_left()
         } else {
             self.pool.long_room()
@@ -168,9 +172,9 @@ impl Context {
     }
 
     /// Closes the clients whose untaken output overdraws the pool.
-    pub(crate) fn close_overdrawing_clients(&mut self) {
+    pub(crate) fn close_clients_in_excess(&mut self) {
         for part in [Part::Short, Part::Pushed] {
-            if self.pool.overdraft(part) == 0 {
+            if self.pool.excess(part) == 0 {
                 continue;
             }
             self.spool_blocked_clients();

@@ -2,15 +2,15 @@
 //!
 //! Such a command keeps the replies of some groups while it waits for those of others, and their sizes are unknown until
 //! they come. If they do not fit, it drops them and releases its locks. It then waits in its connection's place in the
-//! line, and starts over with that much room reserved.
+//! queue, and starts over with that much room reserved.
 
 use sunstar_base::ConnectionId;
+use sunstar_pool::Part;
 
 use super::state::{Router, RunningJob};
 use crate::connection::SHORT_COMMAND_MAX;
 use crate::context::Context;
 use crate::plan::Steps;
-use crate::pool::Part;
 
 impl RunningJob {
     /// Tells a step how many bytes of replies the job may keep. Returns the most of them that count as short.
@@ -22,7 +22,7 @@ impl RunningJob {
             let own = self.reply_charge.bytes().max(count * cx.pool.own_bytes());
             let room = cx.pool.threshold(Part::Short).max(own);
             let is_limited =
-                room < count * SHORT_COMMAND_MAX && !cx.lines.short.lends_to(connection);
+                room < count * SHORT_COMMAND_MAX && !cx.admission.short.may_overdraw(connection);
             steps.reply_room_bytes = is_limited.then_some(room);
         }
         count * SHORT_COMMAND_MAX
@@ -55,7 +55,7 @@ impl Router {
     pub(crate) fn restart_jobs_with_room(&mut self, cx: &mut Context, connection: ConnectionId) {
         let Some(mut jobs) = self.jobs_awaiting_room.remove(&connection) else { return };
         while let Some(first) = jobs.first_entry()
-            && cx.lines.short.admit(connection, first.get().needed_bytes, cx.now)
+            && cx.admission.short.admit(connection, first.get().needed_bytes, cx.now)
         {
             let (number, mut job) = first.remove_entry();
             job.reply_charge = cx.pool.charge(Part::Short, job.needed_bytes);

@@ -1,8 +1,19 @@
-//! Lets the driver fit the reactor's entries into the core's pool, beside the buffers of clients and links.
+//! Fits the reactor's entries into the core's pool, beside the buffers of clients and links.
+
+use sunstar_pool::{Part, Pool};
 
 use super::Reactor;
+use crate::state::memory::ram::RamLevel;
 
 impl Reactor {
+    /// Tells the pool what memory the node has to spare, and learns how much of the pool is left for entries. Call it at
+    /// each tick, with the free RAM if that is known.
+    pub fn balance_with_pool(&mut self, pool: &Pool, free_ram: Option<u64>) {
+        let is_ram_short = self.ram_level() > RamLevel::Ample;
+        pool.set_spare_memory(self.unused_memory_bytes(), free_ram, is_ram_short);
+        self.set_pool_room(pool.limit(Part::Raft).saturating_sub(pool.link_bytes()));
+    }
+
     /// Returns the bytes of the entries in flight, of the reads that wait, of the recent entries in memory, of the
     /// Pub/Sub messages on their way to gateways, and of the long replies that the unused part of `--memory` cannot hold.
     pub fn pooled_bytes(&self) -> usize {

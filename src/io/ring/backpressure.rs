@@ -15,8 +15,7 @@
 //! `mesh.rs`.
 
 use sunstar_base::{ConnectionId, Micros};
-use sunstar_reactor::RamLevel;
-use sunstar_resp::{Line, MemoryCharge, Part, Pool};
+use sunstar_pool::{AdmissionQueue, Part, Pool};
 
 use super::core::Core;
 use super::role::{CloseReason, Role};
@@ -31,44 +30,31 @@ const CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
 /// Only a long command or pipeline is admitted for a read of this size, or a short command that is nearly long.
 const LONG_READ_BYTES: usize = 512 << 10;
 
-pub(super) struct PoolState {
+pub(super) struct Backpressure {
     pub(super) pool: Pool,
-    /// The reactor's entries, as of its last turn.
-    reactor_charge: MemoryCharge,
     /// The native clients that wait for room for a frame.
-    pub(super) line: Line,
+    pub(super) queue: AdmissionQueue,
     /// The receive buffers that the kernel does not get back while the pool is tight. Once it has none, it reports sockets
     /// as readable instead of reading them, and the core decides how much to read.
     pub(super) withheld_buffers: Vec<ReceivedBuffer>,
 }
 
-impl PoolState {
+impl Backpressure {
     pub(super) fn new(pool: Pool) -> Self {
-        let (reactor_charge, line) = (pool.charge(Part::Raft, 0), Line::new(&pool, Part::Short));
-        Self { pool, reactor_charge, line, withheld_buffers: Vec::new() }
-    }
-
-    /// The bytes in the buffers of connections to and from other nodes.
-    pub(super) fn link_bytes(&self) -> usize {
-        self.pool.used(Part::Raft) - self.reactor_charge.bytes()
-    }
-
-    /// Whether a link with `waiting` unsent bytes is over its share, if the core has `links` links.
-    pub(super) fn is_link_over_share(&self, waiting: usize, links: usize) -> bool {
-        let bytes_max = self.pool.size() / 2;
-        self.link_bytes() > bytes_max && waiting > bytes_max / links.max(1)
+        let queue = AdmissionQueue::new(&pool, Part::Short);
+        Self { pool, queue, withheld_buffers: Vec::new() }
     }
 }
 
 impl Core {
     /// Returns how many bytes of a readable socket may be read. With 0 the socket is paused.
     pub(super) fn admit_input(&mut self, token: Token) -> usize {
-        if !self.pooling.pool.limits_reading() {
+        if !self.backpressure.pool.limits_reading() {
             return usize::MAX;
         }
         // The pool knows nothing of delayed requests, so it would admit a client again in each turn of the delay.
         self.serve_delayed_requests();
-        let PoolState { pool, line, .. } = &mut self.pooling;
+        let Backpressure { pool, queue, .. } = &mut self.backpressure;
         let socket = self.sockets.get_mut(token).filter(|it| it.accepts_input());
         let Some(socket) = socket else { return usize::MAX };
         let connection = ConnectionId(token.0);
@@ -77,7 +63,7 @@ impl Core {
                 listener.transport.gateway.admit_input(connection, self.now)
             }
             _ if socket.is_native_client() => {
-                socket.is_paused = !line.admit(connection, socket.frame_bytes(), self.now);
+                socket.is_paused = !queue.admit(connection, socket.frame_bytes(), self.now);
                 let bytes = socket.missing_frame_bytes() + pool.first_read_bytes();
                 if socket.is_paused { 0 } else { bytes }
             }
@@ -117,33 +103,31 @@ impl Core {
 
     /// Whether many clients wait for the pool, or soon may: one turn can read them all before any of them waits.
     fn has_waiting_crowd(&self) -> bool {
-        self.sockets.len() >= CROWD_SOCKETS_MIN && self.pooling.pool.is_tight(Part::Short)
-            || self.pooling.line.has_crowd()
+        self.sockets.len() >= CROWD_SOCKETS_MIN && self.backpressure.pool.is_tight(Part::Short)
+            || self.backpressure.queue.has_crowd()
             || self.gateway.as_ref().is_some_and(|it| it.transport.gateway.has_waiting_crowd())
     }
 
     /// Gives a receive buffer back to the kernel, unless it would fill it with more than the pool can take.
     pub(super) fn return_receive_buffer(&mut self, buffer: ReceivedBuffer) {
-        if self.pooling.pool.limits_reading() {
-            self.pooling.withheld_buffers.push(buffer);
+        if self.backpressure.pool.limits_reading() {
+            self.backpressure.withheld_buffers.push(buffer);
         } else {
             self.ring.recycle_buffer(buffer);
         }
     }
 
-    pub(super) fn charge_reactor(&mut self) {
-        self.pooling.reactor_charge.set(self.reactor.pooled_bytes());
-    }
-
     /// Acts on what a turn has taken from the pool and given back.
     pub(super) fn settle_pool(&mut self) {
-        let PoolState { pool, line, withheld_buffers, .. } = &mut self.pooling;
+        let Backpressure { pool, queue, withheld_buffers, .. } = &mut self.backpressure;
         if !withheld_buffers.is_empty() && !pool.limits_reading() {
             withheld_buffers.drain(..).for_each(|buffer| self.ring.recycle_buffer(buffer));
         }
-        if line.is_in_use() {
-            line.time_loans(self.now, |_| true).for_each(|slow| line.pass_loan_on(slow));
-            for connection in line.wake() {
+        if queue.is_in_use() {
+            queue
+                .time_overdrafts(self.now, |_| true)
+                .for_each(|slow| queue.pass_overdraft_on(slow));
+            for connection in queue.wake() {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
                     (socket.is_paused, socket.frame_began_at) = (false, self.now);
                 }
@@ -159,13 +143,10 @@ impl Core {
 
     /// Adapts the pool to the memory that the node has to spare, and closes the native clients that stall it.
     pub(super) fn tick_pool(&mut self) {
-        let PoolState { pool, line, .. } = &self.pooling;
+        let Backpressure { pool, queue, .. } = &self.backpressure;
         let free_ram = self.node.ram_watcher.usage().map(|it| it.free_bytes);
-        let is_short = self.reactor.ram_level() > RamLevel::Ample;
-        pool.set_spare_memory(self.reactor.unused_memory_bytes(), free_ram, is_short);
-        self.reactor
-            .set_pool_room(pool.limit(Part::Raft).saturating_sub(self.pooling.link_bytes()));
-        if line.is_stalled(self.now) {
+        self.reactor.balance_with_pool(pool, free_ram);
+        if queue.is_stalled(self.now) {
             let threshold = pool.threshold(Part::Short);
             let is_in_the_way = |it: &Socket| {
                 it.is_native_client()
@@ -182,7 +163,7 @@ impl Core {
     /// Returns the bytes of replies that native clients may still get, at least `room`, and closes those that keep others from theirs.
     #[cold]
     fn make_room_for_replies(&mut self, room: usize) -> usize {
-        let pool = &self.pooling.pool;
+        let pool = &self.backpressure.pool;
         let native = self.sockets.clients().filter(|(_, socket)| socket.is_native_client());
         let untaken = native.map(|(token, it)| (it.untaken_memory_bytes(), ConnectionId(token.0)));
         let mut untaken: Vec<_> = untaken.filter(|&(bytes, _)| bytes > 0).collect();

@@ -54,6 +54,8 @@ struct Accounts {
     long_bytes_max: usize,
     /// The charged bytes, by [`Part`].
     used: [Rc<Cell<usize>>; 4],
+    /// The part of [`Part::Raft`] that the reactor held after its last turn. The links hold the rest.
+    reactor_bytes: Cell<usize>,
     /// The bytes of [`Part::Long`] that the other cores held when the driver last looked.
     long_bytes_elsewhere: Cell<usize>,
     spare: Cell<SpareMemory>,
@@ -95,6 +97,7 @@ impl Pool {
             core_count: core_count.into(),
             long_bytes_max: (unused_bytes / 2).max(LONG_BYTES_MIN),
             used: Default::default(),
+            reactor_bytes: Cell::new(0),
             long_bytes_elsewhere: Cell::new(0),
             spare: Cell::new(spare),
             was_exhausted: Cell::new(false),
@@ -109,13 +112,33 @@ impl Pool {
     }
 
     /// Counts bytes against a part, even if that exceeds it.
+    #[inline]
     pub fn charge(&self, part: Part, bytes: usize) -> MemoryCharge {
         let used = &self.0.used[part as usize];
         used.set(used.get() + bytes);
         MemoryCharge { part_used: Some(used.clone()), bytes }
     }
 
+    /// Records the bytes of [`Part::Raft`] that the reactor holds.
+    #[inline]
+    pub fn set_reactor_bytes(&self, bytes: usize) {
+        let before = self.0.reactor_bytes.replace(bytes);
+        self.0.used[Part::Raft as usize].update(|used| used - before + bytes);
+    }
+
+    /// The bytes in the buffers of connections to and from other nodes.
+    pub fn link_bytes(&self) -> usize {
+        self.used(Part::Raft) - self.0.reactor_bytes.get()
+    }
+
+    /// Whether a link with `waiting` unsent bytes is over its share, if the core has `links` links.
+    pub fn is_link_over_share(&self, waiting: usize, links: usize) -> bool {
+        let bytes_max = self.size() / 2;
+        self.link_bytes() > bytes_max && waiting > bytes_max / links.max(1)
+    }
+
     /// The size of the pool at present.
+    #[inline]
     pub fn size(&self) -> usize {
         let planned = self.0.planned_bytes;
         if self.0.spare.get().is_ram_short { planned.min(POOL_BYTES_MIN) } else { planned }
@@ -190,12 +213,12 @@ impl Pool {
 
     /// By how many bytes a part is beyond what waiting can cure.
     #[inline]
-    pub fn overdraft(&self, part: Part) -> usize {
+    pub fn excess(&self, part: Part) -> usize {
         let max = if part == Part::Short { self.short_bytes_max() } else { self.limit(part) };
         self.used(part).saturating_sub(max)
     }
 
-    /// Chooses whom to close for an overdraft, given the bytes that each client has left untaken. The largest go first.
+    /// Chooses whom to close for an excess, given the bytes that each client has left untaken. The largest go first.
     pub fn choose_to_close(
         &self,
         part: Part,
@@ -205,7 +228,7 @@ impl Pool {
         untaken.cold_sort_by_key(|&it| Reverse(it));
         let total: usize = untaken.iter().map(|&(bytes, _)| bytes).sum();
         // Within a quarter of the pool these clients are not the cause.
-        let mut excess = self.overdraft(part).min(total.saturating_sub(self.size() / 4));
+        let mut excess = self.excess(part).min(total.saturating_sub(self.size() / 4));
         // A message is freed only with its last subscriber, so those that lag about as far go together.
         let largest = untaken.first().filter(|&&(_, id)| excess > 0 && is_subscriber(id));
         let companions_above = largest.map_or(usize::MAX, |&(bytes, _)| bytes / 2);
@@ -218,48 +241,54 @@ impl Pool {
     }
 
     /// Whether a part is beyond what waiting can cure.
-    pub(crate) fn is_overdrawn(&self) -> bool {
-        self.overdraft(Part::Short) > 0 || self.overdraft(Part::Pushed) > 0
+    #[inline]
+    pub fn has_excess(&self) -> bool {
+        self.excess(Part::Short) > 0 || self.excess(Part::Pushed) > 0
     }
 
-    pub(crate) fn own_bytes(&self) -> usize {
+    /// The request or reply that any connection may have, however full the pool is.
+    #[inline]
+    pub fn own_bytes(&self) -> usize {
         self.0.own_bytes
     }
 
-    pub(crate) fn long_bytes_max(&self) -> usize {
+    /// The most that the node's long commands and replies may take even if RAM is free.
+    pub fn long_bytes_max(&self) -> usize {
         self.0.long_bytes_max
     }
 
-    pub(crate) fn set_long_bytes_elsewhere(&self, bytes: usize) {
+    /// Records the bytes of [`Part::Long`] that the other cores hold.
+    pub fn set_long_bytes_elsewhere(&self, bytes: usize) {
         self.0.long_bytes_elsewhere.set(bytes);
     }
 
     /// The bytes that long things may take before the next ones wait. One that finds the part half empty may borrow.
-    pub(crate) fn long_room(&self) -> usize {
+    pub fn long_room(&self) -> usize {
         if self.is_tight(Part::Long) { self.free(Part::Long) } else { self.long_bytes_left() }
     }
 
     /// The bytes that long things may take before they are refused. Beyond the pool they borrow RAM that is free.
-    pub(crate) fn long_bytes_left(&self) -> usize {
+    pub fn long_bytes_left(&self) -> usize {
         let by_setting = self.0.long_bytes_max.saturating_sub(self.node_used(Part::Long));
         by_setting.min(self.free(Part::Long).max(self.0.spare.get().free_ram_bytes))
     }
 
     /// Whether `bytes` more fit [`Self::long_bytes_left`]. If not, idle clients that hold some of it are closed soon.
-    pub(crate) fn can_fit(&self, bytes: usize) -> bool {
+    pub fn can_fit(&self, bytes: usize) -> bool {
         let fits = bytes <= self.long_bytes_left();
         self.0.was_exhausted.update(|was| was || !fits);
         fits
     }
 
-    pub(crate) fn take_was_exhausted(&self) -> bool {
+    /// Whether [`Self::can_fit`] has returned false since the last call.
+    pub fn take_was_exhausted(&self) -> bool {
         self.0.was_exhausted.take()
     }
 
-    /// Whether a part can take a loan besides those that slow clients have not repaid. The last room is for guests.
-    pub(super) fn has_room_for_another_loan(&self, part: Part, is_for_guest: bool) -> bool {
+    /// Whether a part can take an overdraft besides those that slow clients have not repaid. The last room is for a second one.
+    pub(super) fn has_room_for_another_overdraft(&self, part: Part, is_second: bool) -> bool {
         let max = match part {
-            Part::Short if is_for_guest => self.short_bytes_max() / 8 * 7,
+            Part::Short if is_second => self.short_bytes_max() / 8 * 7,
             Part::Short => self.short_bytes_max() / 4 * 3,
             _ => self.limit(part),
         };
@@ -306,7 +335,9 @@ impl MemoryCharge {
     }
 
     /// Charges another `bytes` to the same part as `self`.
-    pub(crate) fn new_charge(&self, bytes: usize) -> Self {
+    #[inline]
+    #[must_use]
+    pub fn new_charge(&self, bytes: usize) -> Self {
         let mut charge = Self { part_used: self.part_used.clone(), bytes: 0 };
         charge.set(bytes);
         charge
@@ -314,6 +345,7 @@ impl MemoryCharge {
 }
 
 impl Drop for MemoryCharge {
+    #[inline]
     fn drop(&mut self) {
         self.set(0);
     }
