@@ -130,7 +130,7 @@ impl Nodes {
         self.cluster.all().iter().for_each(Node::resume);
         self.interrupt.clone().wait_until("leaders are spread evenly", PATIENCE, || {
             self.check_alive()?;
-            Ok(self.cores().is_ok_and(|cores| cores.iter().all(Core::sees_even_leaders)))
+            Ok(self.cores().is_ok_and(|cores| cores.iter().all(CoreCounters::sees_even_leaders)))
         })
     }
 
@@ -253,7 +253,7 @@ impl Nodes {
     ///
     /// # Errors
     /// If a node does not answer.
-    pub(crate) fn cores(&self) -> Result<Vec<Core>, BenchError> {
+    pub(crate) fn cores(&self) -> Result<Vec<CoreCounters>, BenchError> {
         let mut cores = Vec::new();
         for config in self.cluster.configs() {
             cores.extend(status(config.admin)?.cores);
@@ -356,7 +356,7 @@ impl Default for Shape {
 /// One core, as far as the benchmarks look at it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Core {
+pub(crate) struct CoreCounters {
     /// Passes of the core's loop.
     pub(crate) turns: u64,
     /// Durable writes to the log.
@@ -383,7 +383,7 @@ pub(crate) struct Core {
     pub(crate) groups: Vec<Group>,
 }
 
-impl Core {
+impl CoreCounters {
     /// Whether every group but the shard master has a leader, and no node leads more than its share.
     fn sees_even_leaders(&self) -> bool {
         let leaders =
@@ -426,7 +426,7 @@ pub(crate) struct Group {
 
 #[derive(Debug, Deserialize)]
 struct Status {
-    cores: Vec<Core>,
+    cores: Vec<CoreCounters>,
 }
 
 fn status(admin: SocketAddr) -> Result<Status, BenchError> {

@@ -31,7 +31,7 @@ pub(crate) const KEYS_FREED_PER_TURN: usize = 4_096;
 pub(crate) const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 /// The state that all replicas of one core share.
-pub(crate) struct Core {
+pub(crate) struct CoreState {
     pub config: ReactorConfig,
     /// Whether the data directory was created to join a cluster that was already running.
     pub joined_existing_cluster: bool,
@@ -72,7 +72,7 @@ pub(crate) struct Core {
     pub replica_divergence_count: u64,
 }
 
-impl Core {
+impl CoreState {
     pub(crate) fn new(config: ReactorConfig, persistence: Persistence) -> Self {
         let map = Rc::new(config.shard_map.clone());
         let group_directory = GroupDirectory::new(&map);

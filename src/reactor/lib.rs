@@ -40,7 +40,7 @@
 //!  messages, convert         messages to other cores and nodes
 //! ```
 //!
-//! A topic's `mod.rs` explains it. Its state in a `Replica` or the `Core` is in `state`, under the topic's name. State
+//! A topic's `mod.rs` explains it. Its state in a `Replica` or the `CoreState` is in `state`, under the topic's name. State
 //! that only the topic needs is private to its folder, and the [`Reactor`] passes it in.
 
 mod admin;

@@ -6,7 +6,7 @@ use sunstar_placement::META;
 use sunstar_reactor::{Input, PlacementOperation};
 
 use super::cluster_spec::ClusterSpec;
-use super::process::Core;
+use super::process::SimulatedCore;
 use super::world::World;
 
 /// Long enough for a cluster to become idle, and for nodes that share no group to disconnect.
@@ -132,7 +132,7 @@ impl World {
             self.shard_map().groups.iter().map(|it| leader(it.id)).collect();
         for process in self.nodes.values().filter_map(|node| node.process.as_ref()) {
             let id = process.node;
-            for Core { reactor, peering, .. } in process.cores() {
+            for SimulatedCore { reactor, peering, .. } in process.cores() {
                 for (&group, &leader) in &leaders {
                     assert_eq!(reactor.leader_of(group), Some(leader), "{group} at {id}");
                     assert!(leader == id || peering.nodes()[&leader].up, "{leader} at {id}");

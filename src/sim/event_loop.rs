@@ -16,7 +16,7 @@ use super::disk::DiskCompletion;
 use super::environment::{Environment, to_wire_id};
 use super::event::Event;
 use super::inbox::InboxItem;
-use super::process::{Core, SimulatedProcess};
+use super::process::{SimulatedCore, SimulatedProcess};
 
 /// The maximum random time that each simulated event-loop iteration takes on top of its CPU cost, in µs.
 const TURN_JITTER_MICROS_MAX: u64 = 50;
@@ -106,7 +106,7 @@ impl SimulatedProcess {
 
     /// Wakes the core for the deadlines that `io` does not leave to its next tick.
     fn set_precise_timer(&mut self, core: CoreId, io: &mut IoContext<'_>) {
-        let Core { reactor, transport, precise_timer_at, .. } = self.core(core);
+        let SimulatedCore { reactor, transport, precise_timer_at, .. } = self.core(core);
         let deadlines = [
             transport.as_ref().and_then(|it| gateway_due_at(&it.gateway)),
             reactor.log_write_deadline(),
@@ -128,7 +128,7 @@ impl SimulatedProcess {
         self.expire_handshakes(core, io);
         self.core(core).peering.tick(io.now);
         self.pump_peering(core, io);
-        let Core { pool, reactor, .. } = self.core(core);
+        let SimulatedCore { pool, reactor, .. } = self.core(core);
         reactor.balance_with_pool(&pool.pool, None);
         self.tick_gateway(core, io);
         let free_bytes = if io.disk.is_full() { 0 } else { self.free_disk_bytes };

@@ -19,7 +19,7 @@ use super::event_loop::IoContext;
 use super::inbox::InboxItem;
 use super::network::WireId;
 use super::packet::Port;
-use super::process::{Core, SimulatedProcess};
+use super::process::{SimulatedCore, SimulatedProcess};
 use super::sockets::SocketRole;
 
 /// A placeholder address for both ends of every connection. The gateway only displays it.
@@ -93,7 +93,7 @@ impl SimulatedProcess {
         if self.core(core).transport.as_ref().is_some_and(|it| !it.gateway.keeps_pipeline_order()) {
             io.env.pipeline_order_last_off_at = io.env.now;
         }
-        if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
+        if let SimulatedCore { transport: Some(transport), reactor, .. } = self.core(core) {
             transport.gateway.set_rules(reactor.cluster_version().map(ClusterVersion::rules));
         }
         while let Some(transport) = &mut self.core(core).transport
@@ -102,7 +102,7 @@ impl SimulatedProcess {
             match output {
                 TransportOutput::Gateway(output) => self.perform_gateway_output(core, io, output),
                 TransportOutput::ToLocalReactor(connection) => {
-                    let Core { transport, reactor, has_input, .. } = self.core(core);
+                    let SimulatedCore { transport, reactor, has_input, .. } = self.core(core);
                     *has_input = true;
                     transport.as_mut().expect("it was polled").visit_frames(connection, |frame| {
                         reactor.step(now, Input::ClientFrame { connection, frame });
@@ -196,7 +196,7 @@ impl SimulatedProcess {
     }
 }
 
-impl Core {
+impl SimulatedCore {
     pub(super) fn transport(&mut self) -> &mut Transport<WireId> {
         self.transport.as_mut().expect("this run has Redis clients")
     }

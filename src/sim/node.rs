@@ -25,7 +25,7 @@ use super::network::Delivery;
 use super::packet::{Packet, Port};
 use super::peers::stored_incarnations;
 use super::pool::SimulatedPool;
-use super::process::{Core, SimulatedProcess};
+use super::process::{SimulatedCore, SimulatedProcess};
 
 /// The cluster ID of the simulation's initial nodes.
 pub(super) const CLUSTER_ID: ClusterId = ClusterId(0x5075_a235);
@@ -159,7 +159,10 @@ impl Node {
                 reactor.step(now, Input::Advertise(&advertised));
             }
             let traffic_meter = spec.hardware.map(TrafficMeter::new);
-            started.push(Core { traffic_meter, ..Core::new(reactor, peering, transport, pool) });
+            started.push(SimulatedCore {
+                traffic_meter,
+                ..SimulatedCore::new(reactor, peering, transport, pool)
+            });
         }
         if let Some(hardware) = spec.hardware.filter(|_| !env.network.has_bandwidth_limit(self.id))
         {

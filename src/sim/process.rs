@@ -30,7 +30,7 @@ pub(super) struct SimulatedProcess {
     pub(super) node: NodeId,
     pub(super) id: Pid,
     pub(super) incarnation: Incarnation,
-    cores: Vec<Core>,
+    cores: Vec<SimulatedCore>,
     pub(super) sockets: VecMap<WireId, Socket>,
     worked_since_tick: bool,
     /// Whether the process is paused, as by SIGSTOP. Incoming data waits in its sockets.
@@ -49,7 +49,7 @@ pub(super) struct SimulatedProcess {
     pub(super) rival_cluster: Option<RivalCluster>,
 }
 
-pub(super) struct Core {
+pub(super) struct SimulatedCore {
     pub(super) reactor: Reactor,
     pub(super) inbox: Vec<InboxItem>,
     pub(super) is_turn_scheduled: bool,
@@ -76,15 +76,20 @@ pub(super) struct Core {
 
 impl SimulatedProcess {
     /// Creates a process from cores that have recovered their state from disk.
-    pub(super) fn new(node: NodeId, incarnation: Incarnation, id: Pid, cores: Vec<Core>) -> Self {
+    pub(super) fn new(
+        node: NodeId,
+        incarnation: Incarnation,
+        id: Pid,
+        cores: Vec<SimulatedCore>,
+    ) -> Self {
         Self { node, id, incarnation, cores, worked_since_tick: true, ..Self::default() }
     }
 
-    pub(super) fn core(&mut self, core: CoreId) -> &mut Core {
+    pub(super) fn core(&mut self, core: CoreId) -> &mut SimulatedCore {
         &mut self.cores[usize::from(core.0)]
     }
 
-    pub(super) fn cores(&self) -> impl Iterator<Item = &Core> {
+    pub(super) fn cores(&self) -> impl Iterator<Item = &SimulatedCore> {
         self.cores.iter()
     }
 
@@ -180,7 +185,7 @@ impl SimulatedProcess {
     }
 }
 
-impl Core {
+impl SimulatedCore {
     pub(super) fn new(
         reactor: Reactor,
         peering: Peering<WireId>,
@@ -215,8 +220,8 @@ impl Core {
     }
 }
 
-impl std::fmt::Debug for Core {
+impl std::fmt::Debug for SimulatedCore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Core").field("inbox", &self.inbox).finish_non_exhaustive()
+        f.debug_struct("SimulatedCore").field("inbox", &self.inbox).finish_non_exhaustive()
     }
 }

@@ -32,7 +32,7 @@ use crate::child::{Driver, Interrupt, directory_in};
 use crate::compare::run_load;
 use crate::error::BenchError;
 use crate::figures::{Run, Spread};
-use crate::nodes::{self, Core, Nodes, Shape};
+use crate::nodes::{self, CoreCounters, Nodes, Shape};
 use crate::{cpu, probe};
 
 /// What to measure.
@@ -278,8 +278,11 @@ impl Bench<'_> {
 }
 
 fn counters(cluster: &Nodes) -> Result<Counters, BenchError> {
-    let of =
-        |Core { turns, log_writes, system_calls, .. }| Counters { turns, log_writes, system_calls };
+    let of = |CoreCounters { turns, log_writes, system_calls, .. }| Counters {
+        turns,
+        log_writes,
+        system_calls,
+    };
     Ok(cluster.cores()?.into_iter().map(of).sum())
 }
 

@@ -19,7 +19,7 @@ use super::error::RunError;
 use crate::config::NodeConfig;
 use crate::data_dir::{RecoveredFiles, recover_core_files};
 use crate::disk::{Disk, create_first_segment};
-use crate::ring::{Core, CoreMesh, CoreParts, Listeners, StateSharedByCores};
+use crate::ring::{CoreLoop, CoreMesh, CoreParts, Listeners, StateSharedByCores};
 use crate::system::fatal_signals::reserve_signal_stack;
 use crate::system::scheduling::use_batch_scheduling;
 use crate::system::{Clock, Features, Ring, allocator, is_disk_full, threads};
@@ -53,10 +53,10 @@ pub(super) struct CoreStartup {
 impl CoreStartup {
     pub(super) fn run(self) -> Result<(), RunError> {
         let node = self.node.clone();
-        self.into_core().map(Core::run).inspect_err(|_| node.on_core_failed())
+        self.into_core().map(CoreLoop::run).inspect_err(|_| node.on_core_failed())
     }
 
-    fn into_core(self) -> Result<Core, RunError> {
+    fn into_core(self) -> Result<CoreLoop, RunError> {
         let (core, config) = (self.id, &self.node.config);
         let system = |source| RunError::CoreStartFailed { core, source };
         if !config.overprovisioned {
@@ -81,8 +81,12 @@ impl CoreStartup {
         let mut disk = disk.map_err(system)?;
         disk.open_end_mark(directory, self.node.superblock.log_config(core)).map_err(system)?;
         let Self { node, mesh, listeners, peer_incarnations, .. } = self;
-        Core::new(core, node, CoreParts { reactor, ring, mesh, disk, listeners, peer_incarnations })
-            .map_err(system)
+        CoreLoop::new(
+            core,
+            node,
+            CoreParts { reactor, ring, mesh, disk, listeners, peer_incarnations },
+        )
+        .map_err(system)
     }
 
     fn open_ring(&self) -> Result<Ring, RunError> {

@@ -18,14 +18,14 @@ use sunstar_reactor::{AdminAnswer, CoreUsage, Input, MasterRequest};
 
 use super::admin_state::AdminState;
 use super::authentication::UserEditOrigin;
-use super::core::Core;
+use super::core::CoreLoop;
 use super::mesh_message::MeshMessage;
 use crate::config::RespConfig;
 use crate::data_dir::{PeersFile, StoredMap};
 use crate::security::PortKind;
 use crate::system::syscall_count;
 
-impl Core {
+impl CoreLoop {
     pub(super) fn serve_admin_connection(&mut self, stream: TcpStream) {
         let own_info = self.peering.map().node(self.node.config.node);
         let addresses = own_info.into_iter().flat_map(|it| [&it.client_address, &it.peer_address]);

@@ -5,7 +5,7 @@
 use sunstar_base::{CoreId, Time};
 use sunstar_reactor::Input;
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::resp_listener::RespListener;
 use crate::system::cpus;
 
@@ -20,7 +20,7 @@ enum Chore {
 /// In the order in which they run. `Replay` precedes the tick, whose time it shares.
 const CHORES: [Chore; 4] = [Chore::Shutdown, Chore::Replay, Chore::Tick, Chore::Defrag];
 
-impl Core {
+impl CoreLoop {
     /// Runs the chores that are due.
     #[inline]
     pub(super) fn do_chores(&mut self) {

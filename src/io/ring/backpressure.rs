@@ -17,7 +17,7 @@
 use sunstar_base::{ConnectionId, Micros};
 use sunstar_pool::{AdmissionQueue, Part, Pool};
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::role::{CloseReason, Role};
 use super::socket::{InputRoom, Socket};
 use super::sockets::{CROWD_SOCKETS_MIN, Token};
@@ -46,7 +46,7 @@ impl Backpressure {
     }
 }
 
-impl Core {
+impl CoreLoop {
     /// Returns how many bytes of a readable socket may be read. With 0 the socket is paused.
     pub(super) fn admit_input(&mut self, token: Token) -> usize {
         if !self.backpressure.pool.limits_reading() {

@@ -9,7 +9,7 @@ use sunstar_resp::NativeClient;
 use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::ClientHello;
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
 use super::socket::DetachedSocket;
@@ -18,7 +18,7 @@ use crate::security::PortKind;
 
 const TOO_MANY_CLIENTS: &str = "max number of clients reached";
 
-impl Core {
+impl CoreLoop {
     pub(super) fn accept(&mut self) {
         // Until all cores are loaded, the startup thread serves the administration port.
         let skipped_port =

@@ -45,7 +45,7 @@ use crate::system::{Completion, Ring};
 /// The maximum size of one `read` call on a socket.
 const SOCKET_READ_BYTES: usize = 1 << 20;
 
-pub(crate) struct Core {
+pub(crate) struct CoreLoop {
     pub(super) id: CoreId,
     pub(super) node: Arc<StateSharedByCores>,
     /// The core's current time. Never earlier than the arrival of any processed input.
@@ -111,7 +111,7 @@ pub(crate) struct CoreParts {
     pub(crate) peer_incarnations: PeerIncarnationTable,
 }
 
-impl Core {
+impl CoreLoop {
     /// Creates a core from its recovered parts.
     ///
     /// # Errors

@@ -11,14 +11,14 @@ use sunstar_base::Micros;
 use sunstar_reactor::Relocation;
 use sunstar_resp::DefragStats;
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::defrag_policy::{StepOutcome, Waste};
 use crate::system::heap_pages::{SparsePages, free_small_block_bytes};
 use crate::system::{allocator, process};
 
 const VISITS_PER_CLOCK_READ: usize = 512;
 
-impl Core {
+impl CoreLoop {
     /// Called on each tick.
     pub(super) fn check_memory_waste(&mut self) {
         let held_bytes = self.reactor.memory_held_bytes();

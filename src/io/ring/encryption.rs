@@ -15,7 +15,7 @@ use sunstar_tls::HANDSHAKE_BYTE;
 use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
 use sunstar_wire::handshake::{ClientHelloReply, PeerHello, PeerHelloReply};
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
@@ -24,7 +24,7 @@ use crate::security::{PortKind, Security, TLS_REQUIRED_ERROR};
 /// The maximum number of TLS handshake reads per event-loop turn, as each may compute a signature.
 pub(super) const HANDSHAKES_PER_TURN: usize = 8;
 
-impl Core {
+impl CoreLoop {
     /// Decides from its first bytes whether a connection is TLS or plain, on a node that has a
     /// certificate.
     pub(super) fn detect_tls(&mut self, token: Token, port: PortKind, bytes: &[u8]) {

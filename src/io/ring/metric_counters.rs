@@ -10,7 +10,7 @@ use sunstar_peering::PeerCloseReason::{MalformedMessage, Refused, UnexpectedFram
 use sunstar_resp::Gateway;
 use sunstar_wire::retries::RetryCounts;
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
 use crate::system::cpus;
@@ -62,7 +62,7 @@ impl MetricCounters {
     }
 }
 
-impl Core {
+impl CoreLoop {
     /// Records the gateway's attempt to connect to `address`, if that belongs to a node that is up.
     pub(super) fn record_dial_attempt(&mut self, connection: ConnectionId, address: &str) {
         let node = self.peering.map().nodes.iter().find(|node| node.client_address == address);

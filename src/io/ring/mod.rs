@@ -56,7 +56,7 @@ mod turn;
 mod users;
 mod waiting;
 
-pub(super) use self::core::{Core, CoreParts};
+pub(super) use self::core::{CoreLoop, CoreParts};
 pub(super) use listeners::Listeners;
 pub(super) use mesh::{CoreMesh, CoreWaker, connect_cores};
 pub(super) use shared::StateSharedByCores;

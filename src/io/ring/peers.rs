@@ -10,7 +10,7 @@ use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, PeerSend};
 use sunstar_wire::frame::{Frame, FrameKind};
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::dialling::DialOrigin;
 use super::mesh_message::MeshMessage;
 use super::role::Role;
@@ -21,7 +21,7 @@ use crate::data_dir::{PeersFile, record_rival_cluster};
 /// The maximum unsent bytes on a peer link. Further messages are dropped.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 
-impl Core {
+impl CoreLoop {
     pub(super) fn handle_peering_output(&mut self) {
         while let Some(output) = self.peering.poll() {
             match output {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use sunstar_base::{CoreId, Micros, NodeId, Time};
 use sunstar_reactor::RamLevel;
 
-use super::core::Core;
+use super::core::CoreLoop;
 
 /// Returning many pages takes the kernel a while. The pause after it is this many times as long, within the bounds below.
 const FREEING_PAUSE_FACTOR: u64 = 20;
@@ -22,7 +22,7 @@ pub(super) struct RamState {
     lacks_ram: bool,
 }
 
-impl Core {
+impl CoreLoop {
     pub(super) fn watch_ram(&mut self) {
         let watcher = &self.node.ram_watcher;
         let number = watcher.reading_count();

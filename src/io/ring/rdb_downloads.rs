@@ -7,7 +7,7 @@ use sunstar_admin::{BackupSource, ExportSpace, UsersAndSettings};
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::Credentials;
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::descriptors::FdReservation;
 use super::role::CloseReason;
 use super::sockets::Token;
@@ -72,7 +72,7 @@ impl RdbDownload {
     }
 }
 
-impl Core {
+impl CoreLoop {
     pub(super) fn queue_export(&mut self, request_id: u64, connection: ConnectionId) {
         let now = self.now;
         if self.rdb_downloads.len() >= DOWNLOADS_MAX {

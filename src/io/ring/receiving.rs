@@ -7,13 +7,13 @@ use sunstar_reactor::Input;
 use sunstar_resp::FrameDecision;
 use sunstar_wire::frame::{Frame, FrameScan, scan_frame};
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::encryption::HANDSHAKES_PER_TURN;
 use super::role::{CloseReason, Role};
 use super::socket::{InputRoom, Socket};
 use super::sockets::Token;
 
-impl Core {
+impl CoreLoop {
     /// Reads a socket that the ring has reported as readable.
     pub(super) fn read_socket(&mut self, token: Token) {
         let admitted = self.admit_input(token);

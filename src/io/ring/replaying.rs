@@ -3,7 +3,7 @@
 use sunstar_base::{Micros, Time};
 use sunstar_resp::LoadingProgress;
 
-use super::core::Core;
+use super::core::CoreLoop;
 
 /// How long clients keep getting `LOADING` after log replay stops making progress. A longer stall means that the node
 /// lacks a quorum or memory, so clients then get that error instead.
@@ -27,7 +27,7 @@ impl ReplayState {
     }
 }
 
-impl Core {
+impl CoreLoop {
     /// Reports log replay progress to the node and the gateway. Runs at the beginning of an event-loop turn, so that
     /// the gateway never lags behind the state reported by `/readyz`.
     pub(super) fn report_replay_progress(&mut self) {

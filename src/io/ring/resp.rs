@@ -7,7 +7,7 @@ use sunstar_resp::{Output, TransportOutput};
 use sunstar_wire::pubsub::ToGateway;
 
 use super::authentication::UserEditOrigin;
-use super::core::Core;
+use super::core::CoreLoop;
 use super::dialling::DialOrigin;
 use super::mesh_message::MeshMessage;
 use super::resp_listener::core_stats;
@@ -15,7 +15,7 @@ use super::role::CloseReason;
 use super::sockets::Token;
 use crate::system::allocator;
 
-impl Core {
+impl CoreLoop {
     pub(super) fn on_resp_connected(&mut self, token: Token) {
         let (Some(socket), Some(listener)) = (self.sockets.get(token), &mut self.gateway) else {
             return;

@@ -6,7 +6,7 @@ use sunstar_base::ConnectionId;
 use sunstar_reactor::Input;
 use sunstar_wire::frame::trusted_frames;
 
-use super::core::Core;
+use super::core::CoreLoop;
 use super::role::{CloseReason, Role, is_hang_up};
 use super::socket::Socket;
 use super::sockets::Token;
@@ -18,7 +18,7 @@ const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// and those of a long pipeline may all turn out full.
 const GATEWAY_CORES_MIN: usize = 4;
 
-impl Core {
+impl CoreLoop {
     pub(super) fn send(&mut self, token: Token, bytes: Vec<u8>) {
         self.update_socket_output(token, |socket| socket.send(bytes));
     }

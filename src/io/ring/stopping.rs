@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use sunstar_base::{Micros, Time};
 use sunstar_reactor::Input;
 
-use super::core::Core;
+use super::core::CoreLoop;
 
 /// After this long without client traffic, a stopping core assumes that all its clients have gone to other nodes.
 const CLIENT_SILENCE_BEFORE_STOP: Micros = Micros::from_millis(100);
@@ -37,7 +37,7 @@ pub(crate) const SHUTDOWN_TIME_MAX: Micros = Micros(REDIRECT_PERIOD_MAX.0 + DRAI
 /// state.
 const ALL_CORES_DRAINED_FLAG: usize = 1 << 32;
 
-impl Core {
+impl CoreLoop {
     /// Advances a shutdown in progress to its next phase when due. Must run before this turn's cross-core messages are
     /// read.
     pub(super) fn advance_shutdown(&mut self) {

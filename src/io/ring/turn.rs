@@ -11,7 +11,7 @@ use sunstar_wire::client::is_local_connection;
 
 use super::admin_state::AdminState;
 use super::authentication::UserEditOrigin;
-use super::core::Core;
+use super::core::CoreLoop;
 use super::listeners::EPOLL_TAG;
 use super::mesh_message::MeshMessage;
 use super::socket::Socket;
@@ -22,7 +22,7 @@ use crate::system::{Completion, die};
 /// The maximum number of messages received from each other core per event-loop turn.
 const MESSAGES_PER_TURN: usize = 1_024;
 
-impl Core {
+impl CoreLoop {
     /// Runs one event-loop turn. Returns whether the reactor had any work.
     pub(super) fn run_turn(&mut self) -> bool {
         let started_at = self.node.clock.now();

@@ -10,7 +10,7 @@ use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
 use sunstar_resp::invalid_settings;
 
 use super::authentication::UserEditOrigin;
-use super::core::Core;
+use super::core::CoreLoop;
 use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
 use crate::config::RespConfig;
@@ -22,7 +22,7 @@ const UNUSED_REQUEST_ID: u64 = 0;
 /// The maximum number of deferred admin requests, and of tracked group changes.
 const PENDING_ADMIN_REQUESTS_MAX: usize = 256;
 
-impl Core {
+impl CoreLoop {
     /// Refreshes the secrets for peers and every connection's permissions, and closes connections whose user no longer exists.
     pub(super) fn refresh_permissions(&mut self) {
         let (security, is_born_closed) = (&self.auth.security, self.node.superblock.is_born_closed);

@@ -2,10 +2,10 @@
 
 use sunstar_base::Micros;
 
-use super::core::Core;
+use super::core::CoreLoop;
 use crate::system::WaitParams;
 
-impl Core {
+impl CoreLoop {
     /// Submits queued I/O, and waits for an event or timer. `did_work` is whether the last iteration ran the reactor.
     pub(super) async fn submit_io_and_wait(&mut self, did_work: bool) {
         // The kernel processes submissions in order. Peers come first, so that their disk writes overlap with the local

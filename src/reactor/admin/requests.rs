@@ -7,7 +7,7 @@ use sunstar_placement::META;
 use sunstar_wire::peer::PeerBody;
 
 use super::{AdminCaller, AdminRequestToLeader, AdminRequests, RequestKind};
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::{AdminAnswer, AdminOutcome};
 use crate::host::Host;
 use crate::messages::admin::{
@@ -20,7 +20,7 @@ const IN_FLIGHT_MAX: usize = 256;
 
 impl AdminRequests {
     /// Passes a leader's reply on to the administrator who asked.
-    pub(crate) fn handle_reply(&mut self, core: &mut Core, request: u64, body: &[u8]) {
+    pub(crate) fn handle_reply(&mut self, core: &mut CoreState, request: u64, body: &[u8]) {
         let Some((_, pending)) = self.sent_to_leaders.remove(&request) else { return };
         let AdminRequestToLeader { ticket, group, kind, .. } = pending;
         let caller = AdminCaller::Local(ticket);
@@ -35,7 +35,7 @@ impl AdminRequests {
     }
 
     /// Fails the read-only requests sent to an unreachable node. Changes may have begun, so they get no answer.
-    pub(crate) fn handle_node_down(&mut self, core: &mut Core, node: NodeId) {
+    pub(crate) fn handle_node_down(&mut self, core: &mut CoreState, node: NodeId) {
         let lost = self.sent_to_leaders.take_if(|_, (to, _)| *to == node);
         for (_, (_, AdminRequestToLeader { ticket, group, kind, is_read_only })) in lost {
             let refusal = leader_unreachable(node, group);
@@ -82,7 +82,7 @@ impl AdminRequests {
 
     pub(crate) fn answer_group_request(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         caller: AdminCaller,
         group: GroupId,
         answer: GroupAnswer,
@@ -92,7 +92,7 @@ impl AdminRequests {
 
     fn answer<T: Serialize>(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         caller: AdminCaller,
         group: GroupId,
         answer: Result<T, GroupRefusal>,
@@ -115,7 +115,7 @@ impl AdminRequests {
 
     pub(crate) fn answer_placement_request(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         caller: AdminCaller,
         answer: PlacementAnswer,
     ) {

@@ -32,7 +32,7 @@ use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_wire::peer::{PeerBody, StateHashMessage};
 
 use super::HashCheckSchedule;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
@@ -58,7 +58,7 @@ impl Replica {
 
     /// On a leader, asks the members for their state hashes. On a replica taken out of service (quarantined), continues
     /// its repair instead. Returns whether to call again.
-    fn compare_hashes(&mut self, core: &mut Core, now: Time) -> bool {
+    fn compare_hashes(&mut self, core: &mut CoreState, now: Time) -> bool {
         if self.is_quarantined() {
             self.try_repair(core, now);
             return true;
@@ -81,7 +81,7 @@ impl Replica {
     }
 
     /// Arranges to record this replica's state hash at `index`, and reports it at once if it is already known.
-    fn record_own_hash(&mut self, core: &mut Core, now: Time, index: Index) {
+    fn record_own_hash(&mut self, core: &mut CoreState, now: Time, index: Index) {
         let applied = (self.applied_index(), self.machine.state_hash());
         if let Some(hash) = self.divergence.hashes.request_hash(index, applied) {
             self.send_hash_to_leader(core, now, index, hash);
@@ -89,14 +89,14 @@ impl Replica {
     }
 
     /// Sends the leader the state hash that was recorded in this event-loop turn, if any.
-    pub(crate) fn report_pending_hash(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn report_pending_hash(&mut self, core: &mut CoreState, now: Time) {
         let Some(index) = self.divergence.unreported_hash_index.take() else { return };
         if let Some(hash) = self.divergence.hashes.hash_at(index) {
             self.send_hash_to_leader(core, now, index, hash);
         }
     }
 
-    fn send_hash_to_leader(&mut self, core: &mut Core, now: Time, index: Index, hash: u64) {
+    fn send_hash_to_leader(&mut self, core: &mut CoreState, now: Time, index: Index, hash: u64) {
         let own = core.config.node;
         match self.raft.leader() {
             Some(leader) if leader == own => {
@@ -114,7 +114,7 @@ impl Replica {
 
     pub(crate) fn handle_hash_message(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         from: NodeId,
         term: Term,
@@ -139,7 +139,7 @@ impl Replica {
     /// On the leader: records a member's state hash, and acts on the result of the comparison.
     fn handle_member_hash(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         from: NodeId,
         index: Index,
@@ -202,7 +202,7 @@ impl Replica {
     /// Handles the majority's hash as sent by the leader, and quarantines this replica if its own hash differs.
     fn handle_majority_hash(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         leader: NodeId,
         index: Index,
@@ -218,7 +218,7 @@ impl Replica {
     }
 
     /// Handles the leader's report that the state hashes differ and none has a majority.
-    fn handle_hash_tie(&mut self, core: &mut Core, leader: NodeId, index: Index, hash: u64) {
+    fn handle_hash_tie(&mut self, core: &mut CoreState, leader: NodeId, index: Index, hash: u64) {
         let Some(own) = self.divergence.hashes.hash_at(index) else { return };
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, hash)]);
         self.divergence.hashes.record_mismatch(index, hashes);
@@ -226,7 +226,7 @@ impl Replica {
         self.log_divergence(&HashComparison::NoMajority);
     }
 
-    fn quarantine(&mut self, core: &mut Core, now: Time) {
+    fn quarantine(&mut self, core: &mut CoreState, now: Time) {
         let difference = self.divergence.hashes.last_mismatch().map_or_default(ToString::to_string);
         tracing::error!(
             group = %self.group,
@@ -240,7 +240,7 @@ impl Replica {
     }
 
     /// Quarantines a replica because the entries that its state needs next are gone.
-    pub(crate) fn quarantine_for_log_gap(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn quarantine_for_log_gap(&mut self, core: &mut CoreState, now: Time) {
         tracing::info!(
             group = %self.group,
             core = %core.config.core,
@@ -249,7 +249,7 @@ impl Replica {
         self.quarantine_diverged_state(core, now);
     }
 
-    fn quarantine_diverged_state(&mut self, core: &mut Core, now: Time) {
+    fn quarantine_diverged_state(&mut self, core: &mut CoreState, now: Time) {
         self.divergence.quarantine = Some(Box::new(QuarantineState {
             repair_snapshot: None,
             leader_seen_at: now,
@@ -262,7 +262,7 @@ impl Replica {
     }
 
     /// Continues the repair of a quarantined replica: transfers its leadership, or requests the leader's state.
-    fn try_repair(&mut self, core: &mut Core, now: Time) {
+    fn try_repair(&mut self, core: &mut CoreState, now: Time) {
         self.campaign_if_leaderless(core, now);
         if self.is_leader() {
             return self.hand_over_leadership(core, now);
@@ -282,7 +282,7 @@ impl Replica {
         }
     }
 
-    fn campaign_if_leaderless(&mut self, core: &Core, now: Time) {
+    fn campaign_if_leaderless(&mut self, core: &CoreState, now: Time) {
         let is_led = self.is_leader() || self.raft.leader().is_some_and(|it| core.peers.is_up(it));
         let Some(quarantine) = &mut self.divergence.quarantine else { return };
         let timeout = Micros(core.config.election_timeout.0 * CAMPAIGN_DELAY_IN_TIMEOUTS);
@@ -316,7 +316,7 @@ impl Replica {
         }
     }
 
-    fn send_hash_message(&self, core: &mut Core, to: NodeId, message: StateHashMessage) {
+    fn send_hash_message(&self, core: &mut CoreState, to: NodeId, message: StateHashMessage) {
         core.peers.send_body(to, self.group, self.raft.term(), &PeerBody::State(message));
     }
 }

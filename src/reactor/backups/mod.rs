@@ -22,7 +22,7 @@ use sunstar_wire::backup::{
 use sunstar_wire::client::Outcome;
 
 use self::images::BackupImages;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::replica::Replica;
@@ -178,7 +178,7 @@ impl Backups {
     }
 
     /// Ends the backups' write pauses and sessions that have timed out. Runs before anything is proposed.
-    pub(crate) fn expire_sessions(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn expire_sessions(&mut self, core: &mut CoreState, now: Time) {
         let Backups { sessions, deadline, pauses_writes, pending_image_requests } = self;
         if deadline.is_none_or(|deadline| now < deadline) {
             return;
@@ -232,13 +232,18 @@ impl Backups {
     }
 
     /// Frees about `bytes` of the old data that a backup keeps only to compute its next diff. Returns the bytes freed.
-    pub(crate) fn free_diffs(&mut self, core: &mut Core, key: (GroupId, u64), bytes: u64) -> u64 {
+    pub(crate) fn free_diffs(
+        &mut self,
+        core: &mut CoreState,
+        key: (GroupId, u64),
+        bytes: u64,
+    ) -> u64 {
         let Some(session) = self.sessions.get_mut(&key) else { return 0 };
         session.images.free_pages_kept_for_diffs(bytes, &mut core.states_to_free)
     }
 
     /// Drops the image of a group that a backup is copying. The backup then retries with a new image.
-    pub(crate) fn drop_cow_image(&mut self, core: &mut Core, key: (GroupId, u64)) {
+    pub(crate) fn drop_cow_image(&mut self, core: &mut CoreState, key: (GroupId, u64)) {
         if let Some(session) = self.sessions.get_mut(&key) {
             session.images.abandon_copy(&mut core.states_to_free);
         }

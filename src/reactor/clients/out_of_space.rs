@@ -10,7 +10,7 @@ use sunstar_wire::client::{Outcome, Request, parse_request};
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 use sunstar_wire::map::SlotRun;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::messages::requests::Waiter;
 use crate::replica::Replica;
 use crate::state::movement::state::{NO_GROUP, to_slot_ranges};
@@ -20,7 +20,7 @@ use crate::state::movement::state::{NO_GROUP, to_slot_ranges};
 const FULL_DISK_GRACE: Micros = Micros::from_secs(2);
 
 impl Replica {
-    pub(super) fn reject_for_full_disk(&mut self, core: &mut Core) {
+    pub(super) fn reject_for_full_disk(&mut self, core: &mut CoreState) {
         while let Some(proposal) = self.requests.unproposed.pop() {
             let frames =
                 trusted_frames(&proposal.payload).filter(|it| it.kind != FrameKind::Allowance);
@@ -34,7 +34,7 @@ impl Replica {
     /// first waits for a leadership transfer.
     pub(super) fn must_reject_disk_full(
         &self,
-        core: &Core,
+        core: &CoreState,
         frame: &Frame<'_>,
         lane: Option<GroupId>,
         now: Time,
@@ -51,7 +51,7 @@ impl Replica {
     /// Rejects a batch of commands, and tells the client which of their slots are now served by other groups.
     pub(super) fn reject_with_redirects(
         &self,
-        core: &mut Core,
+        core: &mut CoreState,
         waiting: Waiter,
         frame: &Frame<'_>,
         outcome: Outcome,

@@ -4,13 +4,13 @@ use sunstar_base::{Bytes, Time, WallTime};
 use sunstar_raft::ProposeError;
 use sunstar_wire::client::Outcome;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::messages::requests::Proposal;
 use crate::replica::Replica;
 
 impl Replica {
     /// Proposes the queued control entries and client commands with timestamp `wall`. Commands may wait for a leader.
-    pub(crate) fn propose(&mut self, core: &mut Core, now: Time, wall: WallTime) {
+    pub(crate) fn propose(&mut self, core: &mut CoreState, now: Time, wall: WallTime) {
         self.propose_queued_control(core, now, wall);
         let is_leader = self.is_leader();
         // Commands wait until the group has applied its first shard map. A multi-leader group's extra logs have no

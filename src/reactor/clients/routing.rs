@@ -14,7 +14,7 @@ use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
 use crate::backups::Backups;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::merging::turn::{admit_commands, lane_for_requests};
@@ -180,7 +180,7 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
 
 /// Forwards a frame to the core that has its group, or redirects the client if only other nodes
 /// have it.
-fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Frame<'_>) {
+fn route_elsewhere(core: &mut CoreState, waiting: Waiter, group: GroupId, frame: &Frame<'_>) {
     let config = &core.config;
     let home_core = ShardMap::core_of_group(group, config.core_count);
     let known = core.group_directory.find(group);
@@ -200,7 +200,7 @@ fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Fra
 }
 
 /// Rejects a frame as `Overloaded`, because the queue to its group's core is full.
-pub(crate) fn reject_as_overloaded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
+pub(crate) fn reject_as_overloaded(core: &mut CoreState, connection: ConnectionId, bytes: &[u8]) {
     let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
     let (request_id, group) = peek_id_and_group(&frame).expect("it was a request when it left");
     let waiting = Waiter { origin: ClientOrigin { core: None, connection }, request_id };

@@ -6,13 +6,13 @@ use sunstar_base::Index;
 use sunstar_wire::client::{Outcome, Voucher};
 use sunstar_wire::frame::Frame;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::messages::requests::Waiter;
 use crate::replica::Replica;
 
 impl Replica {
     /// Answers a gateway's request for a voucher.
-    pub(super) fn issue_voucher(&self, core: &mut Core, waiting: Waiter) {
+    pub(super) fn issue_voucher(&self, core: &mut CoreState, waiting: Waiter) {
         let Some(term) = self.raft.vouch() else {
             return self.refuse_waiters(core, &[waiting], Outcome::NotLeader);
         };
@@ -21,7 +21,7 @@ impl Replica {
     }
 
     /// Returns the read index for a frame of reads, if its voucher confirms that this replica leads.
-    pub(super) fn vouched_read_index(&self, core: &Core, frame: &Frame<'_>) -> Option<Index> {
+    pub(super) fn vouched_read_index(&self, core: &CoreState, frame: &Frame<'_>) -> Option<Index> {
         let Voucher { node, incarnation, term } = Voucher::of_frame(frame)?;
         let (known, _) = core.peers.last_incarnation(node)?;
         let is_trusted = core.peers.trusts_incarnation(self.raft.configuration(), node);

@@ -11,7 +11,7 @@ use sunstar_base::{GroupId, NodeId, Time, WallTime};
 use sunstar_placement::META;
 use sunstar_raft as raft;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
 use crate::state::merging::MergeQueues;
@@ -19,7 +19,7 @@ use crate::state::timers::Timers;
 
 /// The replicas of one core, and which of them have something to do.
 pub(crate) struct Host {
-    pub core: Core,
+    pub core: CoreState,
     /// All replicas created since startup, including removed ones, in creation order. Positions never change.
     pub replicas: Vec<Replica>,
     /// Each group's index in `replicas`, including groups whose replica was removed.
@@ -37,7 +37,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(core: Core, replicas: Vec<Replica>) -> Self {
+    pub(crate) fn new(core: CoreState, replicas: Vec<Replica>) -> Self {
         let mut host = Self {
             core,
             replicas: Vec::with_capacity(replicas.len()),

@@ -8,7 +8,7 @@ use sunstar_wire::client::Outcome;
 use sunstar_wire::movement::Order;
 
 use super::Host;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::messages::requests::Proposal;
 use crate::replica::Replica;
@@ -93,7 +93,7 @@ impl Replica {
     }
 
     /// Proposes the queued control commands. They never share an entry with client commands.
-    pub(crate) fn propose_queued_control(&mut self, core: &Core, now: Time, wall: WallTime) {
+    pub(crate) fn propose_queued_control(&mut self, core: &CoreState, now: Time, wall: WallTime) {
         // A full disk is no reason to wait: only `uses_reserve` entries are queued then, and they may use reserved space.
         let waits = self.awaits_leader() || core.persistence.is_disk_reserve_low();
         while let Some(proposal) = self.queued_control_commands.pop() {

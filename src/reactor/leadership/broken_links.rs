@@ -12,7 +12,7 @@ use sunstar_merge::Connectivity;
 use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::memory::ram::RamLevel;
@@ -26,7 +26,7 @@ impl Replica {
     }
 
     /// Returns a better connected voter that should lead this Raft log, if this leader cannot reach some voters.
-    pub(super) fn better_connected_voter(&self, core: &Core, now: Time) -> Option<NodeId> {
+    pub(super) fn better_connected_voter(&self, core: &CoreState, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
         let links = &self.leadership.leader_fitness;
         let lasting = links.unreachable_voters.iter().filter(|&(_, &since)| since + timeout <= now);

@@ -5,7 +5,7 @@ use sunstar_raft as raft;
 
 use super::LeaderTransferScheduler;
 use super::broken_links::report_unfit_to_lead;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
@@ -61,13 +61,13 @@ impl LeaderTransferScheduler {
     }
 
     /// Schedules a check for leadership transfers. Checks stop once no leader needs to move, so an idle core can sleep.
-    pub(crate) fn schedule_leader_check(&mut self, core: &Core, now: Time) {
+    pub(crate) fn schedule_leader_check(&mut self, core: &CoreState, now: Time) {
         let at = now + leader_check_interval(core.config.election_timeout);
         self.next_check_at = self.next_check_at.min(at);
     }
 
     /// Schedules a check for leadership transfers when the disk stalls. Checks repeat while the core is unfit to lead.
-    pub(crate) fn check_for_disk_stall(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn check_for_disk_stall(&mut self, core: &mut CoreState, now: Time) {
         let (log, timeout) = (core.persistence.log(), core.config.election_timeout);
         // If no write is in flight, watch the next one: it too can stall, while it waits for a new segment file.
         let pending = log.in_flight().max(log.has_staged().into());
@@ -121,14 +121,14 @@ impl LeaderTransferScheduler {
 impl Replica {
     /// Whether the replica needs another leadership check: requests wait for a leader, or it leads although a better
     /// leader is up or the disk here is full.
-    pub(crate) fn needs_leader_check(&self, core: &Core) -> bool {
+    pub(crate) fn needs_leader_check(&self, core: &CoreState) -> bool {
         self.awaits_leader()
             || self.is_leader() && (core.persistence.is_full() || self.has_better_leader(core))
     }
 
     /// Whether a possible target of `transfer_to_preferred` is up. A node that comes up triggers a check, so the core
     /// need not poll for a node that is down.
-    fn has_better_leader(&self, core: &Core) -> bool {
+    fn has_better_leader(&self, core: &CoreState) -> bool {
         let (own, preferred) = (core.config.node, self.raft.config().preferred_leader);
         let is_better = |&node: &NodeId| self.is_in_zone(core, node) && core.peers.is_up(node);
         preferred != Some(own)
@@ -138,7 +138,7 @@ impl Replica {
     }
 
     /// Transfers leadership to the most up-to-date reachable voter, preferring fit voters in the leader zone.
-    pub(crate) fn hand_over_leadership(&mut self, core: &Core, now: Time) {
+    pub(crate) fn hand_over_leadership(&mut self, core: &CoreState, now: Time) {
         if !self.is_leader() || self.leadership.shutdown_transfer_count >= SHUTDOWN_TRANSFERS_MAX {
             return;
         }
@@ -162,7 +162,7 @@ impl Replica {
     }
 
     /// The voter that should lead instead, because the disk has stalled or RAM has run out here, or a link is broken.
-    fn healthier_leader_candidate(&self, core: &Core, now: Time) -> Option<NodeId> {
+    fn healthier_leader_candidate(&self, core: &CoreState, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
         // Wait half a timeout, so that voters whose disks have also stalled can report that first.
         let has_stalled = core.disk_stall.has_lasted(now, Micros(timeout.0 / 2));
@@ -180,7 +180,7 @@ impl Replica {
     }
 
     /// Once leadership is stable, transfers it to `preferred` if that node is ready, or else into the leader zone.
-    fn transfer_to_preferred(&mut self, core: &Core, preferred: NodeId, now: Time) {
+    fn transfer_to_preferred(&mut self, core: &CoreState, preferred: NodeId, now: Time) {
         let timeout = core.config.election_timeout;
         let steady = Micros(timeout.0 * STABLE_ELECTION_TIMEOUTS);
         if !self.leadership.may_retry_transfer(now) || !self.leadership.has_led_for(now, steady) {
@@ -207,7 +207,7 @@ impl Replica {
     }
 
     /// Whether `node` is in the zone preferred for leaders. False for a multi-leader group's extra logs, led elsewhere.
-    fn is_in_zone(&self, core: &Core, node: NodeId) -> bool {
+    fn is_in_zone(&self, core: &CoreState, node: NodeId) -> bool {
         self.group.lane() == 0 && core.peers.leader_zone_nodes.contains(&node)
     }
 
@@ -226,7 +226,7 @@ impl Replica {
 
     /// Hands the leadership to a voter that was not asked yet. When all were asked, pauses and
     /// begins anew.
-    pub(crate) fn transfer_to_next_voter(&mut self, core: &Core, now: Time) {
+    pub(crate) fn transfer_to_next_voter(&mut self, core: &CoreState, now: Time) {
         if !self.leadership.may_retry_transfer(now) {
             return;
         }

@@ -12,7 +12,7 @@ use super::ShardMasterService;
 use super::leader::build_supervisor_view;
 use super::versions::common_version;
 use crate::convert::map::encode_command;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::state::ReplicaIndex;
 
@@ -24,7 +24,7 @@ impl ShardMasterService {
     }
 
     /// Returns the map with which this node bootstraps the shard master.
-    pub(super) fn bootstrap_map(&self, core: &Core) -> ShardMap {
+    pub(super) fn bootstrap_map(&self, core: &CoreState) -> ShardMap {
         let mut map = ShardMap::clone(&core.map);
         if self.would_gather_slots(core) {
             map.layout = Layout::New;
@@ -32,7 +32,7 @@ impl ShardMasterService {
         map
     }
 
-    fn would_gather_slots(&self, core: &Core) -> bool {
+    fn would_gather_slots(&self, core: &CoreState) -> bool {
         // A single-group cluster has no slots to move, but marking them as concentrated keeps them together as nodes join.
         let changes = core.map.slots_have_initial_owners()
             || Layout::New.resulting_slot_owners(&core.map).is_some();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, Incarnation, NodeId, is_majority, majority_size};
 use sunstar_placement::{CatalogueChange, Command, GroupInfo, META, Master, Refusal, ShardMap};
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::messages::master::{
     GroupProgress, PlacementOperation, convert_master_refusal, to_shard_master_command,
@@ -17,7 +17,7 @@ use crate::state::directory::GroupDirectory;
 pub(super) struct PlacementChecks<'a> {
     /// The replica that leads group 0.
     pub meta_leader: &'a Replica,
-    pub core: &'a Core,
+    pub core: &'a CoreState,
     /// Each group's progress, as its leader last reported it.
     pub group_progress: &'a BTreeMap<GroupId, GroupProgress>,
     /// The groups that have neither slots nor a majority.
@@ -255,7 +255,7 @@ pub(super) fn may_be_group_member(
 }
 
 /// Whether a group or one of its lanes lacks a reachable majority of its current or planned voters.
-pub(super) fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
+pub(super) fn lacks_majority(core: &CoreState, map: &ShardMap, info: &GroupInfo) -> bool {
     let lacks_quorum =
         |voters: &[NodeId]| !voters.is_empty() && !is_majority(voters, |it| core.is_reachable(it));
     let known = map.lanes_of(info.id).filter_map(|lane| core.group_directory.find_announced(lane));
@@ -270,6 +270,6 @@ pub(super) fn master_busy_refusal() -> GroupRefusal {
 
 /// Returns the known data directory IDs (incarnations) of the map's nodes, in node order. A new group stores them for
 /// its first members, so that a node whose disk was replaced earlier may still vote in it.
-pub(super) fn known_incarnations(map: &ShardMap, core: &Core) -> Vec<(NodeId, Incarnation)> {
+pub(super) fn known_incarnations(map: &ShardMap, core: &CoreState) -> Vec<(NodeId, Incarnation)> {
     map.nodes.iter().filter_map(|node| Some((node.id, core.incarnation_of(node.id)?))).collect()
 }

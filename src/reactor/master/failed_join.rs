@@ -7,7 +7,7 @@ use sunstar_base::{NodeId, Time};
 use sunstar_placement::{Action, Command, GroupInfo, Master, PlacementStep, Refusal};
 
 use super::arranging::try_propose_command;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::state::ReplicaIndex;
 
@@ -27,7 +27,7 @@ pub(super) fn withdraw_if_voteless(host: &mut Host, now: Time, i: ReplicaIndex, 
     }
 }
 
-fn may_vote(core: &Core, group: &GroupInfo, node: NodeId) -> bool {
+fn may_vote(core: &CoreState, group: &GroupInfo, node: NodeId) -> bool {
     let announced = core.group_directory.find_announced(group.id);
     announced.is_none_or(|it| it.configuration.is_voter(node))
 }

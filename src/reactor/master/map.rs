@@ -27,7 +27,7 @@ use sunstar_wire::peer::PeerBody;
 
 use super::ShardMasterService;
 use crate::convert::map::{decode_map, encode_map};
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::{CoreMessage, ShardMapWrite};
 use crate::host::Host;
 use crate::movement::SlotMover;
@@ -37,7 +37,7 @@ const MAP_WRITE_TIMEOUT: Micros = Micros::from_millis(500);
 
 impl ShardMasterService {
     /// Returns the epoch of the newest map received, whether it is durable or not.
-    pub(super) fn newest_epoch(&self, core: &Core) -> u64 {
+    pub(super) fn newest_epoch(&self, core: &CoreState) -> u64 {
         self.map_epoch_being_persisted().unwrap_or(core.map.epoch)
     }
 
@@ -102,7 +102,7 @@ impl ShardMasterService {
 
     /// Compares this node's map with another node's of `epoch`, so that the one with the older map
     /// gets the newer.
-    fn sync_shard_map_with_peer(&self, core: &mut Core, peer: NodeId, epoch: u64) {
+    fn sync_shard_map_with_peer(&self, core: &mut CoreState, peer: NodeId, epoch: u64) {
         if epoch > self.newest_epoch(core) {
             send_map_epoch(core, peer);
         } else if epoch < core.map.epoch && !self.leader.is_shard_map_distributor() {
@@ -113,7 +113,7 @@ impl ShardMasterService {
     }
 
     /// Exchanges shard map epochs with a node that came up or reconnected, because it may have missed a map.
-    pub(crate) fn resync_map_with(&mut self, core: &mut Core, node: NodeId) {
+    pub(crate) fn resync_map_with(&mut self, core: &mut CoreState, node: NodeId) {
         self.leader.forget_node_epoch(node);
         resend_map_epoch(core, node);
     }
@@ -135,18 +135,18 @@ pub(super) fn resend_migration_progress(host: &mut Host, movement: &mut SlotMove
     movement.resend_migration_progress(host);
 }
 
-pub(crate) fn send_map_to_cores(core: &mut Core, bytes: &[u8]) {
+pub(crate) fn send_map_to_cores(core: &mut CoreState, bytes: &[u8]) {
     core.broadcast_to_cores(|| CoreMessage::NewShardMap { bytes: bytes.to_vec() });
 }
 
 /// On core 0: sends this node's map epoch to a node that came up or may have missed a message.
-pub(super) fn resend_map_epoch(core: &mut Core, to: NodeId) {
+pub(super) fn resend_map_epoch(core: &mut CoreState, to: NodeId) {
     if core.config.core == CoreId(0) {
         send_map_epoch(core, to);
     }
 }
 
-pub(crate) fn send_map_epoch(core: &mut Core, to: NodeId) {
+pub(crate) fn send_map_epoch(core: &mut CoreState, to: NodeId) {
     let body = PeerBody::Map { epoch: core.map.epoch, body: &[] };
     core.peers.send_body(to, META, Term(0), &body);
 }

@@ -38,7 +38,7 @@ use sunstar_base::collections::VecSet;
 use sunstar_placement::ShardMap;
 
 use self::leader::{MasterLeader, QueuedRequest};
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::{Effects, ShardMapWrite};
 use crate::state::ReplicaIndex;
 
@@ -93,7 +93,7 @@ impl ShardMasterService {
         Some(self.pending_shard_maps.unpersisted_map.take_if(|write| write.epoch == epoch)?.bytes)
     }
 
-    pub(crate) fn adopt_shard_map(&mut self, core: &mut Core, map: ShardMap) {
+    pub(crate) fn adopt_shard_map(&mut self, core: &mut CoreState, map: ShardMap) {
         tracing::info!(epoch = map.epoch, core = %core.config.core, "a new shard map");
         core.overdue_shard_map.take_if(|overdue| overdue.epoch <= map.epoch);
         core.map = Rc::new(map);

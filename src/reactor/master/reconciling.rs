@@ -34,7 +34,7 @@ use super::reconciler::{
 };
 use super::torn_transactions::PartlyAppliedTransaction;
 use crate::convert::map::encode_map;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::movement::SlotMover;
 use crate::movement::paths::Route;
@@ -234,7 +234,7 @@ impl ShardMasterService {
     /// Returns the nodes that may have a newer map than `map`, except those that a forced recovery removed from a group.
     fn nodes_maybe_with_newer_map(
         &self,
-        core: &Core,
+        core: &CoreState,
         reconciler: &SlotReconciler,
         map: &ShardMap,
     ) -> Vec<NodeId> {
@@ -275,7 +275,7 @@ fn needs_reconciliation(host: &Host, i: ReplicaIndex, master: &Master) -> bool {
         || master.map().epoch < host.core.shard_map_for_migration().epoch
 }
 
-fn newest_map<'a>(core: &'a Core, master: &'a Master) -> &'a ShardMap {
+fn newest_map<'a>(core: &'a CoreState, master: &'a Master) -> &'a ShardMap {
     let here = core.shard_map_for_migration();
     if here.epoch > master.map().epoch { here } else { master.map() }
 }

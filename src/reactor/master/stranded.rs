@@ -28,7 +28,7 @@ use super::checks::{known_incarnations, lacks_majority, may_be_group_member};
 use super::leader::MasterLeader;
 use super::reconciler::SlotReconciler;
 use crate::convert::map::encode_command;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 
 /// How often idle groups are checked while one of them seems to lack a majority.
@@ -82,7 +82,12 @@ impl ShardMasterService {
 
 impl MasterLeader {
     /// If a node is down or a group differs from `map`, schedules a check for slotless groups without a majority.
-    pub(super) fn schedule_idle_group_check(&mut self, core: &Core, now: Time, map: &ShardMap) {
+    pub(super) fn schedule_idle_group_check(
+        &mut self,
+        core: &CoreState,
+        now: Time,
+        map: &ShardMap,
+    ) {
         if self.term.is_some()
             && self.idle_group_check_at.is_none()
             && (down_nodes(core, map).next().is_some() || !self.all_groups_match_map(map))
@@ -91,7 +96,7 @@ impl MasterLeader {
         }
     }
 
-    fn find_quorumless_groups(&mut self, core: &Core, now: Time, map: &ShardMap) {
+    fn find_quorumless_groups(&mut self, core: &CoreState, now: Time, map: &ShardMap) {
         let owners = map.owning_groups();
         let last_return = map.nodes.iter().filter_map(|it| core.peers.up_since(it.id)).max();
         let mut suspects = VecMap::new();
@@ -115,7 +120,7 @@ impl MasterLeader {
     }
 
     /// Returns the idle groups without a majority that should be replaced now.
-    fn groups_to_replace(&self, core: &Core, now: Time, master: &Master) -> Vec<GroupId> {
+    fn groups_to_replace(&self, core: &CoreState, now: Time, master: &Master) -> Vec<GroupId> {
         let (map, policy) = (master.map(), master.policy());
         let (stranded, others): (Vec<_>, Vec<_>) =
             map.groups.iter().partition(|it| self.supervisor.quorumless_groups.contains(&it.id));
@@ -175,7 +180,7 @@ impl MasterLeader {
 }
 
 /// Returns the data groups that lack a reachable majority now, whether they own slots or not.
-pub(super) fn groups_without_majority(core: &Core, map: &ShardMap) -> BTreeSet<GroupId> {
+pub(super) fn groups_without_majority(core: &CoreState, map: &ShardMap) -> BTreeSet<GroupId> {
     map.groups.iter().filter(|it| lacks_majority(core, map, it)).map(|it| it.id).collect()
 }
 
@@ -183,6 +188,6 @@ fn have_members_ever_changed(info: &GroupInfo) -> bool {
     info.members_epoch > info.born || info.members != info.founders
 }
 
-pub(super) fn down_nodes(core: &Core, map: &ShardMap) -> impl Iterator<Item = NodeId> {
+pub(super) fn down_nodes(core: &CoreState, map: &ShardMap) -> impl Iterator<Item = NodeId> {
     map.nodes.iter().map(|node| node.id).filter(|&node| !core.is_reachable(node))
 }

@@ -32,7 +32,7 @@ use sunstar_wire::peer::PeerVersions;
 
 use super::ShardMasterService;
 use super::map::resend_map_epoch;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
@@ -155,7 +155,7 @@ pub(crate) fn cap_version(host: &mut Host, newest: ClusterVersion) {
 }
 
 /// Returns the newest version that all nodes support. Behind the gate, those that are down or refused do not count.
-pub(super) fn common_version(core: &Core, map: &ShardMap) -> ClusterVersion {
+pub(super) fn common_version(core: &CoreState, map: &ShardMap) -> ClusterVersion {
     let (peers, is_open) = (&core.peers, core.cluster_version().is_served());
     let counts = |&node: &NodeId| {
         let is_refused = peers.reported_version(node).is_some_and(|it| !it.is_served());
@@ -228,7 +228,7 @@ fn announce_versions(host: &mut Host) {
     }
 }
 
-fn announce_to_peers(core: &mut Core) {
+fn announce_to_peers(core: &mut CoreState) {
     // Any message will do to announce the cluster versions, because every batch sent to a peer includes them.
     for node in core.peers.broadcast_targets() {
         resend_map_epoch(core, node);

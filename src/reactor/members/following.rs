@@ -34,7 +34,7 @@ use sunstar_wire::movement::Order;
 use super::MembershipChecks;
 use super::operations::{change_members, with_voters};
 use super::replacement::{member_with_new_incarnation, record_incarnations, replace_incarnation};
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::messages::admin::GroupError;
 use crate::movement::SlotMover;
@@ -47,7 +47,7 @@ const MEMBER_CHECK_INTERVAL: Micros = Micros::from_millis(100);
 /// The state that a leader reads to decide about its group's members.
 struct MembersView<'a> {
     replica: &'a Replica,
-    core: &'a Core,
+    core: &'a CoreState,
 }
 
 /// A step that brings a group's members and the map closer together.

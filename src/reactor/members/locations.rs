@@ -6,7 +6,7 @@ use sunstar_placement::META;
 use sunstar_raft::RoleKind;
 
 use super::MembershipChecks;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::messages::location::GroupLocation;
@@ -134,13 +134,13 @@ pub(crate) fn locate_group_if_leaderless(host: &mut Host, now: Time, i: ReplicaI
     host.core.query_location(group);
 }
 
-fn announce_to_nodes(core: &mut Core, group: GroupId, location: &GroupLocation) {
+fn announce_to_nodes(core: &mut CoreState, group: GroupId, location: &GroupLocation) {
     for node in core.peers.broadcast_targets() {
         announce_to_node(core, node, group, location);
     }
 }
 
-fn announce_known_leaders(core: &mut Core, node: NodeId) {
+fn announce_known_leaders(core: &mut CoreState, node: NodeId) {
     let map = core.map.clone();
     for info in map.all_groups() {
         let known = core.group_directory.find_announced(info.id);
@@ -151,13 +151,13 @@ fn announce_known_leaders(core: &mut Core, node: NodeId) {
 }
 
 /// Sends a group's members and leader to `node`, unless `node` is a member and so already knows them.
-fn announce_to_node(core: &mut Core, node: NodeId, group: GroupId, location: &GroupLocation) {
+fn announce_to_node(core: &mut CoreState, node: NodeId, group: GroupId, location: &GroupLocation) {
     if !location.configuration.is_member(node) {
         core.send_location(node, group, location);
     }
 }
 
-fn announce_to_cores(core: &mut Core, group: GroupId, location: &GroupLocation) {
+fn announce_to_cores(core: &mut CoreState, group: GroupId, location: &GroupLocation) {
     core.broadcast_to_cores(|| CoreMessage::GroupLocation { group, location: location.clone() });
 }
 

@@ -5,7 +5,7 @@ use sunstar_placement::{Command, META};
 use sunstar_raft::{Configuration, TransferError};
 
 use super::replacement::{record_incarnations, replace_incarnation};
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::messages::admin::{
     GroupAnswer, GroupError, GroupMembers, GroupOperation, GroupRefusal, MemberProgress,
@@ -83,7 +83,11 @@ pub(super) fn change_members(
     changed.map(|_| ()).map_err(|error| reconfigure_refusal(&error))
 }
 
-fn check_reachable(core: &Core, node: NodeId, may_be_draining: bool) -> Result<(), GroupRefusal> {
+fn check_reachable(
+    core: &CoreState,
+    node: NodeId,
+    may_be_draining: bool,
+) -> Result<(), GroupRefusal> {
     if core.map.node(node).is_none() {
         return Err(new_refusal(GroupError::UnknownNode, format!("there is no {node}")));
     }

@@ -26,7 +26,7 @@ use sunstar_wal::SnapshotPosition;
 use sunstar_wire::peer::{PeerBody, PeerMessage};
 
 use super::MembershipChecks;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::merging::lane_sender::report_lane_removed;
 use crate::recovery::{self, losses};
@@ -42,7 +42,7 @@ const RETIRE_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 impl Replica {
     /// Returns the facts that decide whether the replica stays on this node; `None` while its configuration is uncommitted.
-    fn presence_inputs(&self, core: &Core) -> Option<PresenceInputs> {
+    fn presence_inputs(&self, core: &CoreState) -> Option<PresenceInputs> {
         self.raft.is_configuration_committed().then_some(PresenceInputs {
             configuration_index: self.raft.configuration_index(),
             is_leader: self.is_leader(),
@@ -51,7 +51,7 @@ impl Replica {
     }
 
     /// Whether `node` was removed from the replica's group, or the group from the map.
-    fn is_removed(&self, node: NodeId, reactor: &Core) -> bool {
+    fn is_removed(&self, node: NodeId, reactor: &CoreState) -> bool {
         let raft = &self.raft;
         let forgotten = reactor.map.group(self.group).is_none();
         let (_, committed) = raft.committed_configuration();
@@ -204,7 +204,7 @@ fn retire_replica(host: &mut Host, now: Time, i: ReplicaIndex) {
     tracing::info!(%group, core = %host.core.config.core, "the replica is out of its group: it goes");
 }
 
-fn retire_delay(core: &Core) -> Micros {
+fn retire_delay(core: &CoreState) -> Micros {
     Micros(RETIRE_DELAY_TIMEOUTS * core.config.election_timeout.0)
 }
 

@@ -12,7 +12,7 @@
 use sunstar_base::{Incarnation, NodeId, Time, is_majority};
 use sunstar_raft::{Configuration, Message};
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal, reconfigure_refusal};
 use crate::state::ReplicaIndex;
@@ -29,7 +29,7 @@ pub(crate) fn accepts_sender(host: &Host, i: ReplicaIndex, message: &Message) ->
 /// For a voter, the new disk must have been admitted as a replacement. It is not enough that this node accepts it: a
 /// new node trusts the first disk that it sees of a peer, even a blank one that all other nodes refuse.
 pub(super) fn member_with_new_incarnation(
-    core: &Core,
+    core: &CoreState,
     members: &Configuration,
 ) -> Option<(NodeId, Incarnation)> {
     members.voters.iter().chain(&members.learners).find_map(|&node| {
@@ -85,7 +85,7 @@ fn check_replaceable(
 /// log, the old disk counts no longer even if it returns. So a change that cannot be committed
 /// would stop a group that the old disk could have kept going.
 fn check_majority_without(
-    core: &Core,
+    core: &CoreState,
     members: &Configuration,
     node: NodeId,
 ) -> Result<(), GroupRefusal> {

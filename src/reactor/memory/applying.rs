@@ -15,7 +15,7 @@ use sunstar_raft::{EntryKind, MessageBody};
 use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::peer::MemoryMessage;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
@@ -30,7 +30,7 @@ const APPLY_BACKLOG_SHARE_DIVISOR: u64 = 4;
 impl Replica {
     /// Whether there is enough memory to apply the committed entries in Raft's output.
     #[inline]
-    pub(crate) fn may_apply(&mut self, core: &mut Core, now: Time) -> bool {
+    pub(crate) fn may_apply(&mut self, core: &mut CoreState, now: Time) -> bool {
         let Some(first) = self.raft_output.committed.first() else { return true };
         let is_own = self.is_leader() && first.term == self.raft.term();
         // A multi-leader group checks memory later, when it merges its Raft logs into one order (`has_memory_to_merge`).
@@ -45,7 +45,7 @@ impl Replica {
     /// Whether there is memory to apply a multi-leader group's next entry. `payload` is `None` if it has no commands.
     pub(crate) fn has_memory_to_merge(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         payload: Option<&[u8]>,
     ) -> bool {
@@ -54,7 +54,7 @@ impl Replica {
     }
 
     #[inline]
-    fn has_memory_for(&mut self, core: &mut Core, now: Time, allowance: u64) -> bool {
+    fn has_memory_for(&mut self, core: &mut CoreState, now: Time, allowance: u64) -> bool {
         if self.memory.apply_backpressure.is_paused {
             return false;
         }
@@ -86,7 +86,7 @@ impl Replica {
     }
 
     /// If applying has long been stalled for lack of memory, transfers leadership or requests the leader's snapshot.
-    pub(super) fn try_resolve_stall(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn try_resolve_stall(&mut self, core: &mut CoreState, now: Time) {
         let Some(stall) = &mut self.memory.apply_backpressure.memory_stall else { return };
         let (group, is_due) = (self.group, stall.next_check_at <= now);
         if is_due {
@@ -135,7 +135,7 @@ impl Replica {
     /// Sends a snapshot to a member that lacks the memory to apply the log, if the current state fits in `bytes`.
     pub(super) fn send_snapshot_if_it_fits(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         node: NodeId,
         bytes: u64,
@@ -201,7 +201,7 @@ fn is_backlogged(host: &Host, replica: &Replica) -> bool {
 
 /// Returns the size to which a log entry may grow its group's state, or 0 if this node has reserved that memory.
 #[inline]
-fn unreserved_state_size(payload: &[u8], core: &Core) -> u64 {
+fn unreserved_state_size(payload: &[u8], core: &CoreState) -> u64 {
     let Some(allowance) = AllowanceView::from_entry(payload) else { return 0 };
     let honours = |then: u64| core.config.memory_max >= then - then / TOLERATED_LIMIT_DROP_DIVISOR;
     let is_reserved = allowance.node_memory_limit(core.config.node).is_some_and(honours);

@@ -13,7 +13,7 @@ use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::{Layout, ShardMap};
 
 use super::reserver::OOM_RETRY_RESERVATION_TTL;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::replica::Replica;
 use crate::state::memory::reserver::{MaxmemoryHit, MemoryReserver, SlotMoveWait};
 
@@ -27,7 +27,7 @@ const SLOT_MOVE_WAIT_COOLDOWN: Micros = Micros::from_secs(60);
 
 impl Replica {
     /// Decides whether commands over `--memory` or `maxmemory` fail, or wait for slot migrations to free memory.
-    pub(super) fn update_command_deferral(&mut self, core: &Core, now: Time) {
+    pub(super) fn update_command_deferral(&mut self, core: &CoreState, now: Time) {
         if !self.memory.reserver.as_deref().is_some_and(MemoryReserver::lacks_memory) {
             return;
         }
@@ -56,7 +56,7 @@ impl Replica {
     }
 
     /// Records that a command needed `excess` bytes more than this group may use under the node's `maxmemory`.
-    pub(super) fn record_maxmemory_hit(&mut self, core: &Core, now: Time, excess: u64) {
+    pub(super) fn record_maxmemory_hit(&mut self, core: &CoreState, now: Time, excess: u64) {
         let (limit, held) = match core.memory.pressure.maxmemory {
             _ if self.defers_eviction(core, now) => (core.data_limit(), core.node_data_bytes()),
             Some(maxmemory) => (maxmemory, core.unevictable_bytes()),
@@ -75,7 +75,7 @@ impl Replica {
     /// slots away may free memory, and a rejection is final, so the first such command is retried if slots might move.
     pub(super) fn defers_commands_at_maxmemory(
         &self,
-        core: &Core,
+        core: &CoreState,
         reserver: &MemoryReserver,
     ) -> bool {
         let hit = reserver.maxmemory_hit;
@@ -83,7 +83,7 @@ impl Replica {
     }
 
     /// Whether the group postpones eviction, because slots are moving to spare nodes or are about to.
-    pub(super) fn defers_eviction(&self, core: &Core, now: Time) -> bool {
+    pub(super) fn defers_eviction(&self, core: &CoreState, now: Time) -> bool {
         let pressure = &core.memory.pressure;
         let Some(reserver) = self.memory.reserver.as_deref() else { return false };
         let is_gathered = matches!(core.map.layout, Layout::New | Layout::Gathered);
@@ -96,23 +96,23 @@ impl Replica {
 
     /// Returns whether to postpone the eviction that a member asks for, because slot migration may free the memory
     /// instead. The wait times out if the migration makes no progress.
-    pub(super) fn maybe_defer_eviction(&mut self, core: &Core, now: Time) -> bool {
+    pub(super) fn maybe_defer_eviction(&mut self, core: &CoreState, now: Time) -> bool {
         let stage = self.slot_move_progress(core);
         self.defers_eviction(core, now)
             && keep_waiting_for_slot_moves(self.memory_reserver_mut(), now, stage, true)
     }
 
     /// Returns the map's epoch and the number of moving slots, which change whenever a migration progresses.
-    fn slot_move_progress(&self, core: &Core) -> (u64, usize) {
+    fn slot_move_progress(&self, core: &CoreState) -> (u64, usize) {
         (core.map.epoch, self.slots.arriving_slots().len() + self.slots.leaving_slots().len())
     }
 
-    fn has_slot_moves(&self, core: &Core) -> bool {
+    fn has_slot_moves(&self, core: &CoreState) -> bool {
         self.slots.has_moving_slots() || self.slots.epoch() < core.map.epoch
     }
 
     /// Whether the cluster spreads slots by itself, and has nodes beside the group's members.
-    fn can_spread_to_other_nodes(&self, core: &Core) -> bool {
+    fn can_spread_to_other_nodes(&self, core: &CoreState) -> bool {
         let members = core.map.group(self.group).map_or(0, |it| it.members.len());
         core.map.layout.is_automatic() && core.map.nodes.len() - core.map.draining.len() > members
     }

@@ -25,7 +25,7 @@ use sunstar_wire::peer::ReservationStatus;
 
 use super::eviction_poll::advance_eviction_poll;
 use super::histories::{forward_history_goal, propose_trimming};
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::messages::memory::{EvictionQuota, MemoryMessageBody, MemoryShortfall};
 use crate::replica::Replica;
@@ -130,7 +130,7 @@ fn propose_eviction(host: &mut Host, now: Time, i: ReplicaIndex, is_paused: bool
     };
 }
 
-impl Core {
+impl CoreState {
     /// Takes the eviction policy and `maxmemory` from the cluster's `settings`.
     pub(crate) fn apply_memory_settings(&mut self, settings: &ClusterSettings) {
         let pressure = &mut self.memory.pressure;
@@ -231,7 +231,7 @@ impl Core {
 impl Replica {
     /// Gives the state machine the cluster's eviction policy, so that even a newly loaded one tracks key accesses.
     #[inline]
-    pub(super) fn sync_eviction_policy(&mut self, core: &Core, now: Time) {
+    pub(super) fn sync_eviction_policy(&mut self, core: &CoreState, now: Time) {
         let rule = core.memory.pressure.eviction_config.map(|rule| (rule, self.raft.term()));
         let ahead = self.machine.wall_clock_offset();
         let log_time = || WallTime(core.config.clock(now).0.saturating_sub_signed(ahead));
@@ -239,7 +239,7 @@ impl Replica {
     }
 
     /// Whether this replica can propose entries that evict keys or trim histories.
-    pub(super) fn may_propose_removals(&self, core: &Core) -> bool {
+    pub(super) fn may_propose_removals(&self, core: &CoreState) -> bool {
         self.is_trusted_leader() && core.persistence.can_write() && !self.awaits_leader()
     }
 
@@ -261,7 +261,7 @@ impl Replica {
     }
 
     /// Handles a member's request to evict keys. Evictions that other members have requested count towards it.
-    pub(super) fn handle_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
+    pub(super) fn handle_quota(&mut self, core: &mut CoreState, now: Time, quota: EvictionQuota) {
         if self.is_trusted_leader() && self.maybe_defer_eviction(core, now) {
             return;
         }
@@ -282,7 +282,7 @@ impl Replica {
     /// Encodes how large a log entry may grow the state machine, with the user data cap from `maxmemory` or eviction.
     pub(super) fn encode_allowance(
         &self,
-        core: &Core,
+        core: &CoreState,
         now: Time,
         reserver: &MemoryReserver,
     ) -> Vec<u8> {

@@ -15,7 +15,7 @@ use sunstar_base::{CoreId, Micros, NodeId, Time};
 use sunstar_wire::peer::MemoryMessage;
 use sunstar_wire::retries::Timeout;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::messages::memory::{EvictionQuota, EvictionReport, MemoryMessageBody, MemoryShortfall};
 use crate::replica::Replica;
@@ -65,7 +65,7 @@ pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
     }
 }
 
-impl Core {
+impl CoreState {
     /// On core 0: returns when the next poll for eviction candidates starts, if one is needed.
     pub(super) fn next_eviction_poll_at(&self) -> Option<Time> {
         let poll = &self.memory.pressure.node_eviction_poll;
@@ -140,7 +140,7 @@ impl Core {
 }
 
 impl Replica {
-    fn poll_leader_for_eviction(&mut self, core: &mut Core, now: Time, number: u64) {
+    fn poll_leader_for_eviction(&mut self, core: &mut CoreState, now: Time, number: u64) {
         let is_reachable = |&node: &NodeId| core.is_reachable(node);
         let report = match self.raft.leader().filter(is_reachable).filter(|_| self.is_hosted()) {
             None => Some(self.report_for_silent_leader()),
@@ -166,7 +166,13 @@ impl Replica {
     }
 
     /// On a leader: answers a member's eviction poll with the group's sizes and the coldness of sampled keys.
-    pub(super) fn answer_poll(&mut self, core: &mut Core, now: Time, node: NodeId, number: u64) {
+    pub(super) fn answer_poll(
+        &mut self,
+        core: &mut CoreState,
+        now: Time,
+        node: NodeId,
+        number: u64,
+    ) {
         if !self.is_trusted_leader() {
             return;
         }
@@ -179,7 +185,7 @@ impl Replica {
         self.send_memory_message(core, now, node, report);
     }
 
-    fn eviction_report(&mut self, core: &Core, now: Time) -> EvictionReport {
+    fn eviction_report(&mut self, core: &CoreState, now: Time) -> EvictionReport {
         let (data, evicting, time) =
             (self.machine.data_size(), self.pending_eviction_bytes(), self.log_time(core, now));
         let evictable = data.evictable_bytes(core.memory.pressure.evictable_key_kind());
@@ -202,7 +208,7 @@ impl Replica {
         }
     }
 
-    fn forward_eviction_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
+    fn forward_eviction_quota(&mut self, core: &mut CoreState, now: Time, quota: EvictionQuota) {
         let Some(leader) = self.raft.leader() else { return };
         let EvictionQuota { bytes, data_bytes_min: data, coldness_min, .. } = quota;
         self.send_memory_message(

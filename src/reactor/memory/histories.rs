@@ -12,7 +12,7 @@ use sunstar_kv::Machine;
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{MemoryMessage, ReservationStatus, ReserveRequest};
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::messages::memory::{HistoryGoal, MemoryMessageBody};
 use crate::replica::Replica;
@@ -28,7 +28,7 @@ const LAST_REVISIONS_TIMEOUT: Micros = Micros::from_secs(2);
 /// Requests for memory that are further apart than this belong to different waits. A waiting proposer asks more often.
 const REQUEST_INTERVAL_MAX: Micros = Micros::from_millis(200);
 
-impl Core {
+impl CoreState {
     pub(super) const fn node_trimmable_bytes(&self) -> u64 {
         self.usage.trimmable_bytes + self.memory.share.other_cores_usage().trimmable_bytes
     }
@@ -135,7 +135,7 @@ pub(super) fn propose_trimming(host: &mut Host, now: Time, i: ReplicaIndex, is_p
 
 impl Replica {
     /// Handles a member's request to trim the group's histories to `bytes_max`.
-    pub(super) fn handle_trim_request(&mut self, core: &mut Core, now: Time, bytes_max: u64) {
+    pub(super) fn handle_trim_request(&mut self, core: &mut CoreState, now: Time, bytes_max: u64) {
         if self.is_trusted_leader() && !self.awaits_upgrade() {
             let goal = self.memory.eviction.history_bytes_max.get_or_insert(bytes_max);
             *goal = bytes_max.min(*goal);
@@ -157,7 +157,7 @@ impl Replica {
 
     /// Ends a member's refusal once it has stopped a command. It would otherwise also reject the next commands, for which
     /// trimming may make room.
-    pub(super) fn end_refusal_while_histories_remain(&mut self, core: &Core) {
+    pub(super) fn end_refusal_while_histories_remain(&mut self, core: &CoreState) {
         if core.node_trimmable_bytes() > core.spare_bytes_after_trimming()
             && let Some(reserver) = self.memory.reserver.as_deref_mut()
             && reserver.rejects_excess()

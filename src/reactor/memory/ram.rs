@@ -23,13 +23,13 @@
 use sunstar_base::Time;
 use sunstar_wire::peer::{RamStanding, ReservationStatus, ReserveRequest};
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::replica::Replica;
 use crate::state::memory::offers::SLOT_MOVE_HEADROOM_DIVISOR;
 use crate::state::memory::ram::{NOISE_DIVISOR, NodeHoldings, RamGuard, RamUsage};
 use crate::state::memory::share::BALANCER_CORE;
 
-impl Core {
+impl CoreState {
     /// Takes a reading of the node's RAM. It causes a turn only if there is something to do.
     pub(crate) fn record_ram_usage(&mut self, now: Time, usage: Option<RamUsage>) {
         let was_short = self.memory.ram.is_short();
@@ -130,7 +130,7 @@ impl Replica {
     /// Returns how this member stands for RAM, which limits the state to `limit` where `--memory` allows `by_setting`.
     pub(super) fn ram_standing(
         &self,
-        core: &Core,
+        core: &CoreState,
         ask: &ReserveRequest,
         limit: u64,
         by_setting: u64,
@@ -150,7 +150,7 @@ impl Replica {
     }
 
     /// Whether the node has RAM for the leader's state in place of this one, as far as it knows that state's size.
-    pub(crate) fn has_ram_for_snapshot(&self, core: &Core) -> bool {
+    pub(crate) fn has_ram_for_snapshot(&self, core: &CoreState) -> bool {
         let own = self.last_usage.state_bytes;
         let growth = self.memory.reservations.proposer_state_bytes().saturating_sub(own);
         let reading = core.memory.ram.reading;

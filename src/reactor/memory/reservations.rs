@@ -9,7 +9,7 @@ use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{MemoryMessage, MemoryOffer, ReservationStatus, ReserveRequest};
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::messages::memory::MissingMemory;
 use crate::replica::Replica;
 use crate::state::memory::reservations::ReservationExpiry::{AtTime, WhenEntryApplied};
@@ -56,7 +56,7 @@ impl Replica {
     /// Handles a proposer's request for memory. The proposer may be this node.
     pub(super) fn handle_memory_request(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         node: NodeId,
         term: Term,
@@ -100,7 +100,7 @@ impl Replica {
     /// adds the bytes they lack to `demand`. `is_first`: this group has waited longest for memory.
     pub(super) fn answer_memory_requests(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         is_first: bool,
         demand: &mut MissingMemory,
@@ -121,7 +121,7 @@ impl Replica {
     /// Reserves as much memory as possible for one request. Returns the reply to the requester, if its status changed.
     fn answer_memory_request(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         at: usize,
         is_first: bool,
@@ -220,7 +220,7 @@ impl Replica {
     }
 
     /// Ends the reservations that no entry can use any more.
-    pub(super) fn expire_reservations(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn expire_reservations(&mut self, core: &mut CoreState, now: Time) {
         let (applied, term) = self.last_applied_in_log();
         let Reservations { by_node, expiring_former_sizes, .. } = &mut self.memory.reservations;
         by_node.retain(|reservation| !reservation.has_expired(term));
@@ -240,7 +240,7 @@ impl Replica {
     }
 
     /// Asks each leader that has more memory reserved here than the group's data uses to lower its reservation.
-    pub(super) fn reclaim_reservations(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn reclaim_reservations(&mut self, core: &mut CoreState, now: Time) {
         let (own, state) = (core.config.node, self.machine.bytes());
         let configuration = self.raft.configuration();
         let Reservations { by_node, expiring_former_sizes, .. } = &mut self.memory.reservations;
@@ -266,7 +266,7 @@ impl Replica {
 
 /// Starts evicting keys, or else refuses, when a group asks to grow beyond the `can_have` bytes available to it.
 fn evict_or_refuse(
-    core: &mut Core,
+    core: &mut CoreState,
     now: Time,
     ask: &ReserveRequest,
     can_have: u64,
@@ -281,7 +281,11 @@ fn evict_or_refuse(
     })
 }
 
-fn reservation_target_sizes(ask: &ReserveRequest, limit: u64, core: &Core) -> ReservationTarget {
+fn reservation_target_sizes(
+    ask: &ReserveRequest,
+    limit: u64,
+    core: &CoreState,
+) -> ReservationTarget {
     let desired_bytes = ask.desired.max(ask.needed).min(limit);
     let free = limit.saturating_sub(ask.size);
     let required_bytes = if ask.least <= limit {

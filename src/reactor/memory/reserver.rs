@@ -12,7 +12,7 @@ use sunstar_kv::RequiredMemory;
 use sunstar_wire::peer::{MemoryMessage, MemoryOffer, ReserveRequest};
 use sunstar_wire::retries::Repeat;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::replica::Replica;
 use crate::state::memory::reserver::{MemoryRefusal, MemoryReserver, RequestState};
 
@@ -53,7 +53,7 @@ fn may_ask_again(reserver: &MemoryReserver, now: Time) -> bool {
 }
 
 /// Returns each group's share of the memory that a node sets aside for growth.
-fn headroom_share(core: &Core) -> u64 {
+fn headroom_share(core: &CoreState) -> u64 {
     core.config.memory_max / HEADROOM_DIVISOR / core.memory.node_replica_count()
 }
 
@@ -61,7 +61,7 @@ impl Replica {
     /// Asks the members to reserve memory for the queued commands, if needed. Returns whether the commands can be
     /// proposed now.
     #[inline]
-    pub(crate) fn reserve_for_queued_commands(&mut self, core: &mut Core, now: Time) -> bool {
+    pub(crate) fn reserve_for_queued_commands(&mut self, core: &mut CoreState, now: Time) -> bool {
         if !self.requests.has_queued_commands() {
             return true;
         }
@@ -86,7 +86,7 @@ impl Replica {
     /// Returns the bytes by which the histories of feeds are expected to grow at once. A short command can have long
     /// events, and is not deferred for them: without reserved memory, the history would be trimmed.
     #[inline]
-    fn feed_growth(&self, core: &Core) -> u64 {
+    fn feed_growth(&self, core: &CoreState) -> u64 {
         // Arriving slots get only the reserved memory that commands may not use.
         let may_grow = self.machine.has_feeds() && self.slots.arriving_slots().is_empty();
         if may_grow { headroom_share(core) } else { 0 }
@@ -94,7 +94,7 @@ impl Replica {
 
     /// Appends to a log entry the size up to which applying it may grow the state machine.
     #[inline]
-    pub(crate) fn append_allowance(&self, core: &Core, now: Time, payload: &mut AlignedBuf) {
+    pub(crate) fn append_allowance(&self, core: &CoreState, now: Time, payload: &mut AlignedBuf) {
         let reserver = self.memory.reserver.as_deref();
         let Some(reserver) = reserver.filter(|it| !it.allowance_frame.is_empty()) else {
             return;
@@ -115,7 +115,7 @@ impl Replica {
                 || self.memory.reserver.as_deref().is_some_and(is_holding))
     }
 
-    fn reserve_for_commands(&mut self, core: &mut Core, now: Time, growth: u64) -> bool {
+    fn reserve_for_commands(&mut self, core: &mut CoreState, now: Time, growth: u64) -> bool {
         let (size, has_new_members) = (self.machine.bytes(), self.refresh_memory_request(core));
         let others = core.node_bytes().saturating_sub(self.last_usage.state_bytes);
         let reserver = self.memory_reserver_mut();
@@ -165,7 +165,7 @@ impl Replica {
     }
 
     /// Refreshes whom to ask to reserve memory, after a term or membership change. Returns whether any is unasked.
-    fn refresh_memory_request(&mut self, core: &Core) -> bool {
+    fn refresh_memory_request(&mut self, core: &CoreState) -> bool {
         let term = self.raft.term();
         let members_of = Some(self.raft.configuration_index());
         // With lanes, a node can restart and propose again within what the state machine sees as one term.
@@ -191,15 +191,15 @@ impl Replica {
     }
 
     /// Returns the bytes of memory that the group reserves in advance, so that its state machine can grow.
-    fn memory_headroom(&self, core: &Core) -> u64 {
+    fn memory_headroom(&self, core: &CoreState) -> u64 {
         headroom_share(core).min(BASE_HEADROOM_BYTES_MAX) + self.machine.bytes() / HEADROOM_DIVISOR
     }
 
-    fn memory_headroom_for_imports(&self, core: &Core) -> u64 {
+    fn memory_headroom_for_imports(&self, core: &CoreState) -> u64 {
         if self.slots.arriving_slots().is_empty() { 0 } else { self.memory_headroom(core) }
     }
 
-    fn request_memory(&mut self, core: &mut Core, now: Time, extra: ReservationSize) {
+    fn request_memory(&mut self, core: &mut CoreState, now: Time, extra: ReservationSize) {
         let (size, usual) = (self.machine.bytes(), self.memory_headroom(core));
         let fence = (!self.is_multi_lane()).then(|| self.raft.last_index());
         let reserver = self.memory_reserver_mut();
@@ -237,7 +237,7 @@ impl Replica {
 
     pub(super) fn handle_memory_offer(
         &mut self,
-        core: &Core,
+        core: &CoreState,
         now: Time,
         from: NodeId,
         offer: MemoryOffer,
@@ -250,7 +250,7 @@ impl Replica {
     }
 
     /// Lowers the group's reservation, because a member needs the memory that it does not use.
-    pub(super) fn release_unused_memory(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn release_unused_memory(&mut self, core: &mut CoreState, now: Time) {
         if !self.is_leader() && !self.is_multi_lane() {
             return;
         }
@@ -279,7 +279,7 @@ impl Replica {
     }
 
     /// Forgets a node's memory requests and offers, because it came up or went down.
-    pub(crate) fn forget_memory_offer(&mut self, core: &Core, now: Time, node: NodeId) {
+    pub(crate) fn forget_memory_offer(&mut self, core: &CoreState, now: Time, node: NodeId) {
         self.memory.reservations.reset_request_ids(node);
         let (is_up, other_states_bytes) =
             (core.peers.is_up(node), core.node_bytes() - self.last_usage.state_bytes);
@@ -295,7 +295,7 @@ impl Replica {
     }
 
     /// Repeats the memory request if `node` has yet to answer it, because their link was reset.
-    pub(crate) fn repeat_memory_request(&mut self, core: &mut Core, now: Time, node: NodeId) {
+    pub(crate) fn repeat_memory_request(&mut self, core: &mut CoreState, now: Time, node: NodeId) {
         let term = self.raft.term();
         let Some(reserver) = self.memory.reserver.as_deref() else { return };
         let request = reserver.last_request;
@@ -310,7 +310,7 @@ impl Replica {
 
     /// After entries were applied: requests more memory if a command ran out, or less if the state has shrunk.
     #[inline]
-    pub(super) fn check_state_growth(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn check_state_growth(&mut self, core: &mut CoreState, now: Time) {
         let stopped = self.machine.take_required_memory();
         if let Some(excess) = self.machine.take_excess_data_bytes() {
             self.record_maxmemory_hit(core, now, excess);
@@ -321,7 +321,12 @@ impl Replica {
         }
     }
 
-    fn adjust_reservation(&mut self, core: &mut Core, now: Time, stopped: Option<RequiredMemory>) {
+    fn adjust_reservation(
+        &mut self,
+        core: &mut CoreState,
+        now: Time,
+        stopped: Option<RequiredMemory>,
+    ) {
         let size = self.machine.bytes();
         if !self.is_leader() && !self.is_multi_lane() {
             self.memory.reserver = None;
@@ -349,13 +354,13 @@ impl Replica {
         }
     }
 
-    fn lower_reservation(&mut self, core: &mut Core, now: Time) {
+    fn lower_reservation(&mut self, core: &mut CoreState, now: Time) {
         self.refresh_memory_request(core);
         self.request_headroom(core, now, self.feed_growth(core));
     }
 
     /// Asks the members to reserve the usual spare memory, plus several times the expected `growth`.
-    fn request_headroom(&mut self, core: &mut Core, now: Time, growth: u64) {
+    fn request_headroom(&mut self, core: &mut CoreState, now: Time, growth: u64) {
         let headroom_bytes =
             self.memory_headroom(core) + 4 * growth + self.memory_reserver_mut().headroom;
         let import_bytes = self.memory_headroom_for_imports(core);
@@ -364,7 +369,7 @@ impl Replica {
     }
 
     /// Resends the memory request to members that have not answered, and releases an expired reservation for a command.
-    pub(super) fn resend_or_expire_request(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn resend_or_expire_request(&mut self, core: &mut CoreState, now: Time) {
         let (timeout, size) = (core.config.election_timeout, self.machine.bytes());
         let (other_states_bytes, term) =
             (core.node_bytes() - self.last_usage.state_bytes, self.raft.term());
@@ -390,7 +395,7 @@ impl Replica {
         self.arm_request_timer(core, now);
     }
 
-    fn arm_request_timer(&mut self, core: &mut Core, now: Time) {
+    fn arm_request_timer(&mut self, core: &mut CoreState, now: Time) {
         let reserver = self.memory_reserver_mut();
         let resend =
             now + Micros(core.config.election_timeout.0.div_ceil(CHECKS_PER_ELECTION_TIMEOUT));
@@ -420,7 +425,7 @@ impl Replica {
     /// shortfall of any one slot and the total shortfall, in bytes.
     pub(crate) fn reserve_for_slots(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         import_bytes: u64,
         shortfall: Option<(u64, u64)>,

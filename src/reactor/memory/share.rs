@@ -2,7 +2,7 @@
 
 use sunstar_base::{CoreId, Micros, Time};
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::messages::memory::{
     CoreMemoryReport, CoreMemoryShare, MemoryMessageBody as Body, UsageBytes,
 };
@@ -18,7 +18,7 @@ const REPORTED_CHANGE_BYTES_MIN: u64 = 256;
 /// How long to trust a measurement of the keys that commands waiting for memory use. Exceeds their retry interval.
 const IN_USE_REPORT_TTL: Micros = Micros::from_millis(200);
 
-impl Core {
+impl CoreState {
     fn memory_usage(&self) -> UsageBytes {
         let held = &self.usage;
         UsageBytes {

@@ -4,7 +4,7 @@
 //! pace, so peaks that were at different times could coincide and exhaust the memory. The old, large snapshot would
 //! also keep its disk space.
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::replica::Replica;
@@ -19,7 +19,7 @@ const SHRINK_BYTES_MIN: u64 = 1 << 20;
 impl Replica {
     /// Updates the state's peak size, and queues a snapshot if the state has shrunk far below it.
     #[inline]
-    pub(super) fn track_peak_size(&mut self, core: &mut Core) {
+    pub(super) fn track_peak_size(&mut self, core: &mut CoreState) {
         self.memory.peak_bytes = self.memory.peak_bytes.max(self.last_usage.state_bytes);
         let freed_bytes = self.memory.peak_bytes - self.last_usage.state_bytes;
         if freed_bytes > SHRINK_BYTES_MIN && self.has_state_shrunk_enough(core) {
@@ -27,7 +27,7 @@ impl Replica {
         }
     }
 
-    fn has_state_shrunk_enough(&self, core: &Core) -> bool {
+    fn has_state_shrunk_enough(&self, core: &CoreState) -> bool {
         let each =
             core.config.memory_max / SHRINK_THRESHOLD_DIVISOR / core.memory.node_replica_count();
         let each = each.min(core.config.always_allowed_log_bytes());

@@ -4,7 +4,7 @@ use sunstar_base::{Micros, NodeId, Term, Time};
 use sunstar_wire::peer::{MemoryMessage, PeerBody};
 
 use super::eviction_poll::decode_eviction_ranks;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::messages::memory::{EvictionQuota, EvictionReport, MissingMemory};
 use crate::replica::Replica;
@@ -59,7 +59,7 @@ pub(crate) fn update_replica_memory(host: &mut Host, now: Time, i: ReplicaIndex)
 /// At the end of an event-loop turn: reports memory usage to other cores if needed, and wakes the groups that wait for
 /// memory if some was freed.
 #[inline]
-pub(crate) fn report_usage_wake_waiters(core: &mut Core, now: Time) {
+pub(crate) fn report_usage_wake_waiters(core: &mut CoreState, now: Time) {
     let missing = core.memory.share.missing_memory;
     let growth = missing.stalled_growth_bytes;
     let has_room = missing.needed_bytes > 0 && core.reservable_bytes() > 0
@@ -141,7 +141,7 @@ impl Replica {
     /// Sends a message about memory to a member, which may be this node.
     pub(super) fn send_memory_message(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         to: NodeId,
         message: MemoryMessage<'_>,
@@ -156,7 +156,7 @@ impl Replica {
 
     fn handle_memory_message(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         now: Time,
         from: NodeId,
         term: Term,

@@ -4,7 +4,7 @@ use sunstar_base::{Bytes, GroupId, Index, Time, WallTime};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::Outcome;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::messages::lanes::{
@@ -225,7 +225,7 @@ fn advance_lane(host: &mut Host, lane: GroupId, reader: &mut LaneReader, stamp: 
 
 /// In a multi-leader group, reports an unknown outcome to clients whose entries this node will never apply.
 pub(super) fn fail_unmerged_requests(
-    core: &mut Core,
+    core: &mut CoreState,
     merger: &LaneMerger,
     readers: &mut LaneReaders,
     all: bool,
@@ -245,7 +245,12 @@ pub(super) fn query_lane(host: &mut Host, lane: GroupId, reader: &mut LaneReader
 }
 
 /// Rejects the `waiting` requests with `outcome`. They were sent to `lane`, one Raft log of a multi-leader group.
-pub(super) fn fail_waiters(core: &mut Core, lane: GroupId, waiting: &[Waiter], outcome: Outcome) {
+pub(super) fn fail_waiters(
+    core: &mut CoreState,
+    lane: GroupId,
+    waiting: &[Waiter],
+    outcome: Outcome,
+) {
     let (group, epoch) = (lane.base(), core.map.epoch);
     let context = ReplyContext { group, epoch, leader: core.known_leader(lane) };
     core.outbox.refuse_all(waiting, outcome, context);

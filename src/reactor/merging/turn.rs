@@ -12,7 +12,7 @@ use super::lane_reader::{
 use super::lane_sender::{
     flush_lane, handle_message_to_lane, next_lane_timestamp, propose_timestamp_entry,
 };
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::messages::lanes::{Backpressure, LaneMessage, LaneMessageBody, LaneRole, MessageToLane};
@@ -175,7 +175,7 @@ fn merge_and_apply_group(
     fail_unmerged_requests(&mut host.core, &merger, readers, is_quarantined);
     let before = merger.merge.index();
     let was_awaited = host.replicas[base].clock_state.has_read_awaiting_expiry();
-    let answer = |replica: &mut Replica, core: &mut Core, merger: &LaneMerger| {
+    let answer = |replica: &mut Replica, core: &mut CoreState, merger: &LaneMerger| {
         replica.answer_confirmed_reads(core, wall, |lane, index| {
             matches!(merger.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
         })
@@ -357,7 +357,7 @@ impl Replica {
     }
 
     /// Applies the next entry in the merged order of a multi-leader group's logs.
-    fn apply_merged_entry(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiter>) {
+    fn apply_merged_entry(&mut self, core: &mut CoreState, merged: Merged, waiting: Vec<Waiter>) {
         let own_term = (merged.lane == self.group).then_some(merged.entry.term);
         self.event_publisher.set_event_recording(&mut self.machine, &core.broker, own_term);
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;

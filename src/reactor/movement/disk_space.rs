@@ -9,7 +9,7 @@ use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
 use super::SlotMover;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::replica::Replica;
 
@@ -21,7 +21,7 @@ const DISK_FULL_REPORT_TTL: Micros = Micros::from_millis(1_000);
 
 impl SlotMover {
     /// Whether the disk has filled up or got room since the last report.
-    pub(crate) fn has_disk_news(&self, core: &Core) -> bool {
+    pub(crate) fn has_disk_news(&self, core: &CoreState) -> bool {
         core.persistence.is_full() != self.full_disk_report_at.is_some()
     }
 

@@ -8,7 +8,7 @@ use sunstar_wire::peer::PeerBody;
 
 use super::SlotMover;
 use super::paths::{MessageOrigin, Route};
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::peers::Peers;
@@ -110,7 +110,7 @@ impl SlotMover {
     /// Picks nodes to relay a message to `group`'s leader: members, which can usually reach it, and a few non-members.
     fn choose_relays(
         &mut self,
-        core: &Core,
+        core: &CoreState,
         group: GroupId,
         excluded: &[NodeId],
         length: usize,

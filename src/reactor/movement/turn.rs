@@ -8,7 +8,7 @@ use super::SlotMover;
 use super::paths::{MessageOrigin, Route};
 use crate::config::window_bytes_within;
 use crate::convert::map::encode_command;
-use crate::core::{Core, KEYS_FREED_PER_TURN, RECLAIM_RETRY_DELAY};
+use crate::core::{CoreState, KEYS_FREED_PER_TURN, RECLAIM_RETRY_DELAY};
 use crate::host::Host;
 use crate::state::ReplicaIndex;
 use crate::state::memory::image_cost::CowImageMemoryCost;
@@ -24,7 +24,7 @@ impl SlotMover {
     /// Queues a message from another group's leader to the leader of `group`, for the end of the event-loop turn.
     pub(crate) fn queue_message(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         group: GroupId,
         origin: Option<MessageOrigin>,
         frame: &[u8],

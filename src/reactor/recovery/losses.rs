@@ -10,7 +10,7 @@ use sunstar_base::{Index, NodeId};
 use sunstar_raft::Doubt;
 use sunstar_wal::{LossRecord, RecoveredGroup};
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::replica::Replica;
 
 /// The data of one group that a disk may have lost.
@@ -102,7 +102,7 @@ pub(super) fn warn_of_damaged_sole_voters(node: NodeId, replicas: &[Replica]) {
 
 impl Replica {
     /// Logs a data loss that was detected from the leader's messages, so that it is remembered across a restart.
-    pub(crate) fn persist_noticed_loss(&mut self, core: &mut Core) {
+    pub(crate) fn persist_noticed_loss(&mut self, core: &mut CoreState) {
         if let Some(loss) = self.raft.take_noticed_loss() {
             tracing::warn!(
                 group = %self.group,

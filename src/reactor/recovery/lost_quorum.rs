@@ -24,7 +24,7 @@ use sunstar_wire::movement::{Order, parse_order};
 
 use super::Recovered;
 use crate::config::{ReactorConfig, RecoverError};
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::Effects;
 use crate::recovery;
 use crate::replica::Replica;
@@ -80,7 +80,7 @@ impl VoterOverride {
 
 /// The replicas of a core whose node does not run.
 pub struct OfflineCore {
-    core: Core,
+    core: CoreState,
     replicas: Vec<Replica>,
 }
 

@@ -22,7 +22,7 @@ use self::losses::DataLosses;
 use self::summaries::RecoveredEntries;
 use crate::config::{ReactorConfig, RecoverError};
 use crate::convert::map::first_configuration;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::replica::Replica;
 use crate::state::catching_up::CatchUpProgress;
 use crate::state::membership::Presence;
@@ -53,7 +53,7 @@ pub(crate) fn recover(
     now: Time,
     config: ReactorConfig,
     recovered: Recovered,
-) -> Result<(Core, Vec<Replica>), RecoverError> {
+) -> Result<(CoreState, Vec<Replica>), RecoverError> {
     let Recovered { log, snapshots, snapshots_lost, created_by_join } = recovered;
     let wal::RecoveredLog { groups: mut logs, log_state, has_lost_unknown_batches, .. } = log;
     let log = wal::Log::resume(config.log_config(), log_state);
@@ -119,7 +119,7 @@ pub(crate) fn recover(
         records.resets.extend(reset.map(|mark| (info.id, mark)));
     }
     let persistence = Persistence::new(log, config.log_writes_in_flight_max);
-    let mut core = Core::new(config, persistence);
+    let mut core = CoreState::new(config, persistence);
     core.joined_existing_cluster = created_by_join;
     // The losses come first, because a replica's record repeats its vote, which would otherwise look certain.
     records.stage(core.persistence.log_mut());

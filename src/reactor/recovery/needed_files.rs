@@ -18,10 +18,10 @@ use sunstar_raft::HardState;
 use sunstar_wal::{HardStateRecord, RecoveredGroup, ReplicaRecord};
 
 use crate::config::RecoverError;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::replica::Replica;
 
-impl Core {
+impl CoreState {
     /// Logs that `replica` rests on the durable snapshot at `snapshot_index`, or on none if that is 0, and frees the
     /// entries that it covers.
     pub(crate) fn record_replica(&mut self, replica: &Replica, snapshot_index: Index) {

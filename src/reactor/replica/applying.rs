@@ -6,13 +6,13 @@ use sunstar_merge::Cut;
 use sunstar_raft::{self as raft, EntryKind};
 
 use super::Replica;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::state::current_entry::apply_empty_entry;
 use crate::state::movement::state::GroupSlots;
 
 impl Replica {
     /// Applies committed entries until a long-running one is suspended. Later entries stay in Raft's output.
-    pub(crate) fn apply_committed(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn apply_committed(&mut self, core: &mut CoreState, now: Time) {
         let mut committed = std::mem::take(&mut self.raft_output.committed);
         let mut done = 0;
         for entry in &committed {
@@ -39,7 +39,7 @@ impl Replica {
     }
 
     /// Applies one committed entry. Returns false if it is suspended.
-    fn apply_entry(&mut self, core: &mut Core, entry: &raft::Entry) -> bool {
+    fn apply_entry(&mut self, core: &mut CoreState, entry: &raft::Entry) -> bool {
         let applied = self.applied_index();
         assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
         let waiting = self.take_entry_waiters(core, entry.term, entry.index);
@@ -60,7 +60,12 @@ impl Replica {
 
     /// Finishes an entry that was applied over several time slices, and reports it to Raft as applied. A multi-leader
     /// group skips the report, because it has made it already.
-    pub(crate) fn end_suspended_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) {
+    pub(crate) fn end_suspended_entry(
+        &mut self,
+        core: &mut CoreState,
+        now: Time,
+        entry: &raft::Entry,
+    ) {
         self.maybe_record_hash(entry.index);
         self.count_removals(core);
         if !self.is_multi_lane() {
@@ -69,7 +74,7 @@ impl Replica {
     }
 
     /// Reports to Raft and the entry cache that the entries up to `last`, of `cost` bytes in total, are applied.
-    fn report_applied(&mut self, core: &mut Core, now: Time, last: Index, cost: usize) {
+    fn report_applied(&mut self, core: &mut CoreState, now: Time, last: Index, cost: usize) {
         core.log_retention.cached_entries.record_applied(self.group, last, cost as u64);
         self.step(now, raft::Input::Applied { index: last });
     }
@@ -81,7 +86,7 @@ impl Replica {
         machine: Machine,
         cut: Option<Cut>,
         snapshot_index: Index,
-        core: &mut Core,
+        core: &mut CoreState,
     ) {
         self.replace_state(machine, cut, core);
         self.durable.record_install(snapshot_index);
@@ -92,7 +97,12 @@ impl Replica {
     }
 
     /// Replaces the replica's state. The old one is freed little by little.
-    pub(crate) fn replace_state(&mut self, machine: Machine, cut: Option<Cut>, core: &mut Core) {
+    pub(crate) fn replace_state(
+        &mut self,
+        machine: Machine,
+        cut: Option<Cut>,
+        core: &mut CoreState,
+    ) {
         self.drop_suspended_work(core);
         self.reset_lane_merger(cut);
         self.slots = GroupSlots::load(&machine).expect("an annex is read where it is taken in");
@@ -124,7 +134,7 @@ impl Replica {
     }
 
     /// Ends the replica's wait for memory, because memory is free or the state was replaced.
-    pub(crate) fn end_memory_stall(&mut self, core: &mut Core) {
+    pub(crate) fn end_memory_stall(&mut self, core: &mut CoreState) {
         let Some(stall) = self.memory.apply_backpressure.memory_stall.take() else { return };
         core.memory.apply_stalled_groups.remove(&self.group);
         if stall.is_reported {

@@ -7,11 +7,11 @@ use sunstar_wire::movement::Order;
 use sunstar_wire::peer::PeerClock;
 
 use super::Replica;
-use crate::core::Core;
+use crate::core::CoreState;
 
 impl Replica {
     /// Returns this replica's reading of the group's clock (log time), with which a leader timestamps the next entry.
-    pub(crate) fn log_time(&mut self, core: &Core, now: Time) -> WallTime {
+    pub(crate) fn log_time(&mut self, core: &CoreState, now: Time) -> WallTime {
         self.update_log_clock(now);
         let term = self.raft.term();
         if self.is_leader() && self.clock_state.log_clock.led != term {
@@ -45,7 +45,7 @@ impl Replica {
     }
 
     /// Sends a Raft message, with this replica's log and wall clock readings if the receiver may need them.
-    pub(crate) fn send(&mut self, core: &mut Core, now: Time, message: &Message) {
+    pub(crate) fn send(&mut self, core: &mut CoreState, now: Time, message: &Message) {
         // Send no heartbeat to a peer with a new disk: its commit index covers entries that only the old disk had.
         if matches!(message.body, MessageBody::Heartbeat { .. })
             && core.peers.unexpected_incarnation(self.raft.configuration(), message.to).is_some()

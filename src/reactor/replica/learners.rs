@@ -15,13 +15,13 @@
 use sunstar_base::{Index, NodeId, Time};
 
 use super::Replica;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::state::merging::Subscriptions;
 
 impl Replica {
     /// Tells Raft the last entry that the state machine has applied, which can lag when a group merges several logs. A
     /// learner always does so, because it may not know yet that its group has several.
-    pub(crate) fn report_applied_index_to_raft(&mut self, core: &Core, now: Time) {
+    pub(crate) fn report_applied_index_to_raft(&mut self, core: &CoreState, now: Time) {
         let group = self.group;
         let is_merged = self.lanes.merger.is_some() || core.map.is_multi_leader(group);
         let learns = || !self.raft.configuration().is_voter(core.config.node);

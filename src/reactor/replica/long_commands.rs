@@ -18,7 +18,7 @@ use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
 use super::Replica;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::messages::requests::Waiter;
 use crate::state::clients::answers::entries::{EntryContext, SuspendedEntry};
 use crate::state::clients::suspension::SuspendedWork;
@@ -29,13 +29,13 @@ const HEAVY_COMMAND_TIME_SLICES: u64 = 25;
 
 impl Replica {
     /// Whether an entry or a read may start: no long-running command is suspended, or ended in this event-loop turn.
-    pub(crate) fn may_apply_or_read(&self, core: &Core) -> bool {
+    pub(crate) fn may_apply_or_read(&self, core: &CoreState) -> bool {
         !self.machine.is_suspended()
             && self.requests.long_command.finished_in_turn != Some(core.long_commands.current_turn)
     }
 
     /// Starts the replica's share of CPU time: resumes a paused long command, or answers the reads that it delayed.
-    pub(crate) fn begin_time_slice(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn begin_time_slice(&mut self, core: &mut CoreState, now: Time) {
         self.machine.set_limits(core.outbox.executor.limits);
         self.machine.begin_time_slice();
         if self.machine.is_suspended() {
@@ -48,8 +48,8 @@ impl Replica {
     /// After a log entry that took long to apply, calls `answer` to serve the waiting reads before the next entry.
     pub(crate) fn answer_reads_first(
         &mut self,
-        core: &mut Core,
-        answer: impl FnOnce(&mut Self, &mut Core),
+        core: &mut CoreState,
+        answer: impl FnOnce(&mut Self, &mut CoreState),
     ) {
         if self.may_apply_or_read(core)
             && std::mem::take(&mut self.requests.long_command.serves_reads_before_apply)
@@ -61,7 +61,7 @@ impl Replica {
     /// Applies a command entry and answers its `waiters`. Returns false if the entry was suspended.
     pub(crate) fn apply_commands(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         entry: &raft::Entry,
         waiters: Vec<Waiter>,
     ) -> bool {
@@ -71,7 +71,7 @@ impl Replica {
     /// Runs a command entry, or its `rest`, for one time slice. Returns false if the entry was suspended.
     fn run_entry(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         entry: &raft::Entry,
         waiters: Vec<Waiter>,
         rest: Option<SuspendedEntry>,
@@ -79,7 +79,7 @@ impl Replica {
         let entry_context =
             EntryContext { entry, waiters: &waiters, reply_context: self.reply_context(core) };
         let Self { group, machine, slots, shard_master, .. } = self;
-        let Core { outbox, map, .. } = core;
+        let CoreState { outbox, map, .. } = core;
         let hosted = ReplicatedGroupState { group: *group, machine, slots, shard_master, map };
         let before = Machine::thread_work();
         let continuation = outbox.executor.apply(hosted, entry_context, rest, &mut outbox.replies);
@@ -95,7 +95,7 @@ impl Replica {
         self.requests.long_command.suspended_work = Some(Box::new(work));
     }
 
-    fn resume_suspended(&mut self, core: &mut Core, now: Time) {
+    fn resume_suspended(&mut self, core: &mut CoreState, now: Time) {
         let notices = &mut self.requests.long_command.busy_notice_timer;
         if notices.record_busy(now, core.long_commands.current_turn) {
             core.long_commands.groups_due_busy_notice.push(self.group.base());
@@ -132,7 +132,7 @@ impl Replica {
 
     /// Detaches the clients from a suspended command. An entry keeps running, and its clients get `Unknown`. A read is
     /// abandoned, and its batch is requeued.
-    pub(super) fn detach_suspended_clients(&mut self, core: &mut Core) {
+    pub(super) fn detach_suspended_clients(&mut self, core: &mut CoreState) {
         match self.requests.long_command.suspended_work.as_deref_mut() {
             Some(SuspendedWork::Entry { waiters, continuation, .. }) => {
                 let waiters = std::mem::take(waiters);
@@ -145,12 +145,12 @@ impl Replica {
     }
 
     /// Drops any suspended long-running entry or read, before the state machine is replaced or dropped.
-    pub(crate) fn drop_suspended_work(&mut self, core: &mut Core) {
+    pub(crate) fn drop_suspended_work(&mut self, core: &mut CoreState) {
         self.detach_suspended_clients(core);
         self.end_suspension(core);
     }
 
-    fn end_suspension(&mut self, core: &mut Core) {
+    fn end_suspension(&mut self, core: &mut CoreState) {
         let Some(work) = self.requests.long_command.suspended_work.take() else { return };
         core.long_commands.release_heavy_permit(self.group);
         match *work {

@@ -19,7 +19,7 @@ use sunstar_raft::{self as raft, Raft, RoleKind};
 use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::pubsub::events::KeyEventPublisher;
 use crate::state::ReplicaIndex;
 use crate::state::agreement::DivergenceState;
@@ -44,7 +44,7 @@ pub(crate) struct Replica {
     pub raft_output: raft::Output,
     /// The state machine, advanced only by committed entries, in order. Empty for a multi-leader group's extra logs.
     pub machine: Machine,
-    /// The replica's memory usage as last added to `Core::usage`.
+    /// The replica's memory usage as last added to `CoreState::usage`.
     pub last_usage: MemoryUsage,
     /// The group's epoch and moving slots, decoded from the metadata stored in the state machine.
     pub slots: GroupSlots,
@@ -179,7 +179,7 @@ impl Replica {
         if is_trimmable { bytes } else { 0 }
     }
 
-    fn memory_usage(&self, core: &Core) -> MemoryUsage {
+    fn memory_usage(&self, core: &CoreState) -> MemoryUsage {
         let (machine_bytes, pressure) = (self.machine.bytes(), &core.memory.pressure);
         let state_bytes = self.bytes_before_drop().max(machine_bytes);
         let dropped_bytes = state_bytes - machine_bytes;
@@ -208,7 +208,12 @@ impl Replica {
     }
 
     /// Sends a message to all other voters of `group`, since any of them may lead it or one of its extra Raft logs.
-    pub(crate) fn send_to_voters(&self, core: &mut Core, group: GroupId, message: &Message<'_>) {
+    pub(crate) fn send_to_voters(
+        &self,
+        core: &mut CoreState,
+        group: GroupId,
+        message: &Message<'_>,
+    ) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
         // A hop count of 0 stops the receiver from treating this node as a relay towards another group's leader.
@@ -218,7 +223,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn update_memory_usage(&mut self, core: &mut Core) {
+    pub(crate) fn update_memory_usage(&mut self, core: &mut CoreState) {
         let held = self.memory_usage(core);
         let before = std::mem::replace(&mut self.last_usage, held);
         core.usage.apply_change(before, held);

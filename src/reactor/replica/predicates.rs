@@ -4,7 +4,7 @@ use sunstar_base::{ClusterVersion, Index, NodeId};
 use sunstar_placement::ShardMap;
 
 use super::Replica;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::state::membership::Presence;
 
 impl Replica {
@@ -67,7 +67,7 @@ impl Replica {
     }
 
     /// Whether the replica must serve nothing, because after a forced recovery another group may own its slots.
-    pub(crate) fn awaits_slots_after_recovery(&self, core: &Core) -> bool {
+    pub(crate) fn awaits_slots_after_recovery(&self, core: &CoreState) -> bool {
         self.slots.awaits_slots_after_recovery()
             || self.must_relog_quorum_recovery(core.cluster_version())
     }

@@ -5,7 +5,7 @@ use sunstar_raft::ReadError;
 use sunstar_wire::client::Outcome;
 
 use super::Replica;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::messages::requests::Waiter;
 use crate::state::clients::answers::rounds::{ReadRoundProgress, SuspendedRead};
 use crate::state::clients::answers::{ReplyContext, SlotLocator};
@@ -14,7 +14,7 @@ use crate::state::clients::suspension::SuspendedWork;
 
 impl Replica {
     /// Returns the group, epoch and leader that every reply of this replica carries.
-    pub(crate) fn reply_context(&self, core: &Core) -> ReplyContext {
+    pub(crate) fn reply_context(&self, core: &CoreState) -> ReplyContext {
         let leader = self.raft.leader().or_else(|| core.known_leader(self.group));
         ReplyContext { group: self.group.base(), epoch: core.map.epoch, leader }
     }
@@ -23,7 +23,7 @@ impl Replica {
     /// overwritten are answered `Superseded`.
     pub(crate) fn take_entry_waiters(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         term: Term,
         index: Index,
     ) -> Vec<Waiter> {
@@ -39,7 +39,7 @@ impl Replica {
     }
 
     /// Starts a read-index round, if reads are waiting and a leader is known.
-    pub(crate) fn start_read_round(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn start_read_round(&mut self, core: &mut CoreState, now: Time) {
         // Process confirmations first, because a finished read round lets the next one start.
         self.confirm_reads(core);
         let Some(context) = self.requests.reads.due_round_id() else { return };
@@ -60,7 +60,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn confirm_reads(&mut self, core: &mut Core) {
+    pub(crate) fn confirm_reads(&mut self, core: &mut CoreState) {
         if self.lanes.take_read_indexes(&mut self.raft_output) {
             return;
         }
@@ -77,7 +77,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn answer_reads(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn answer_reads(&mut self, core: &mut CoreState, now: Time) {
         if self.is_multi_lane() {
             return;
         }
@@ -90,7 +90,7 @@ impl Replica {
     /// turn. Returns whether more remain.
     pub(crate) fn answer_confirmed_reads(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         time: WallTime,
         is_applied: impl Fn(Option<GroupId>, Index) -> bool,
     ) -> bool {
@@ -124,7 +124,7 @@ impl Replica {
     /// Answers a batch of reads, resuming the paused read `rest` if given. Returns whether the next batch may start.
     pub(super) fn answer_read_round(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         time: WallTime,
         mut round: ReadRound,
         rest: Option<SuspendedRead>,
@@ -173,7 +173,7 @@ impl Replica {
 
     /// Answers `Unknown` to the requests for entries up to `index`: whether an installed state
     /// includes them cannot be told.
-    pub(crate) fn fail_proposed_upto(&mut self, core: &mut Core, index: Index) {
+    pub(crate) fn fail_proposed_upto(&mut self, core: &mut CoreState, index: Index) {
         while let Some(awaited) = self.requests.proposed_entries.take_upto(index) {
             self.refuse_waiters(core, &awaited.waiter, Outcome::Unknown);
         }
@@ -181,7 +181,7 @@ impl Replica {
 
     /// Rejects every request pending at this replica. Proposed commands get `Unknown`, which a retry in the session
     /// resolves.
-    pub(crate) fn refuse_all_requests(&mut self, core: &mut Core) {
+    pub(crate) fn refuse_all_requests(&mut self, core: &mut CoreState) {
         self.detach_suspended_clients(core);
         self.refuse_pending_proposals(core, Outcome::Unknown);
         while let Some(proposal) = self.requests.unproposed.pop() {
@@ -191,7 +191,12 @@ impl Replica {
         self.refuse_waiters(core, &reads, Outcome::NotLeader);
     }
 
-    pub(crate) fn refuse_waiters(&self, core: &mut Core, waiting: &[Waiter], outcome: Outcome) {
+    pub(crate) fn refuse_waiters(
+        &self,
+        core: &mut CoreState,
+        waiting: &[Waiter],
+        outcome: Outcome,
+    ) {
         let context = self.reply_context(core);
         core.outbox.refuse_all(waiting, outcome, context);
     }
@@ -206,7 +211,7 @@ impl Replica {
 
     /// Counts the keys that were expired or evicted. All replicas remove them, but only the leader
     /// counts them.
-    pub(crate) fn count_removals(&mut self, core: &mut Core) {
+    pub(crate) fn count_removals(&mut self, core: &mut CoreState) {
         let (expired, evicted) =
             (self.machine.take_expired_count(), self.machine.take_evicted_count());
         if self.is_leader() {
@@ -219,7 +224,7 @@ impl Replica {
     }
 
     /// Replies with `outcome` to all requests that await entries proposed here.
-    pub(crate) fn refuse_pending_proposals(&mut self, core: &mut Core, outcome: Outcome) {
+    pub(crate) fn refuse_pending_proposals(&mut self, core: &mut CoreState, outcome: Outcome) {
         while let Some(awaited) = self.requests.proposed_entries.take_first() {
             self.refuse_waiters(core, &awaited.waiter, outcome);
         }

@@ -5,7 +5,7 @@ use sunstar_kv::Machine;
 use sunstar_raft::{self as raft, EntryKind};
 use sunstar_wal as wal;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::replica::Replica;
@@ -38,7 +38,7 @@ pub(crate) fn snapshot_failed(host: &mut Host, now: Time, number: u64) {
     }
 }
 
-impl Core {
+impl CoreState {
     /// Starts writing a received snapshot to disk, before it is installed.
     pub(crate) fn write_received_snapshot(
         &mut self,
@@ -137,7 +137,7 @@ impl Core {
 
 impl Replica {
     /// Replaces a quarantined state with the leader's snapshot, once this replica has applied up to the snapshot's index.
-    pub(crate) fn install_repair_snapshot(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn install_repair_snapshot(&mut self, core: &mut CoreState, now: Time) {
         if self.machine.is_suspended() {
             return;
         }
@@ -166,7 +166,7 @@ impl Replica {
     /// Catches `machine` up to this replica's applied index by replaying entries; `None` if they are not in memory.
     fn replay_applied_entries_onto(
         &self,
-        core: &mut Core,
+        core: &mut CoreState,
         mut machine: Machine,
     ) -> Option<Machine> {
         let (context, map, group) = (self.reply_context(core), core.map.clone(), self.group);

@@ -17,13 +17,13 @@
 use sunstar_base::Time;
 use sunstar_pool::SpoolId;
 
-use crate::core::{Core, KEYS_FREED_PER_TURN};
+use crate::core::{CoreState, KEYS_FREED_PER_TURN};
 use crate::replica::Replica;
 use crate::state::snapshots::spool::Spool;
 
 impl Replica {
     /// Starts spooling, or drops the old keys, if the next chunk does not fit beside them.
-    pub(super) fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn make_room_for_received(&mut self, core: &mut CoreState, now: Time) {
         // After the last chunk, the rest of the snapshot is in memory anyway.
         let receiver = self.incoming_snapshot.receiver.as_ref();
         let will_grow = receiver.is_some_and(|it| it.spool.is_none() && !it.has_last_chunk);
@@ -46,7 +46,7 @@ impl Replica {
 
     /// Drops the old keys and begins to read the spool, once that is whole.
     #[inline]
-    pub(crate) fn replace_state_from_spool(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn replace_state_from_spool(&mut self, core: &mut CoreState, now: Time) {
         let Some(receiver) = &self.incoming_snapshot.receiver else { return };
         if receiver.spool.is_none() || receiver.is_replacing_state || !receiver.is_whole() {
             return;
@@ -62,12 +62,12 @@ impl Replica {
 
     /// Frees some of the dropped keys. Returns whether more remain: restoring must then wait, or it might outrun the
     /// freeing.
-    pub(super) fn free_dropped_keys(&mut self, core: &mut Core) -> bool {
+    pub(super) fn free_dropped_keys(&mut self, core: &mut CoreState) -> bool {
         self.has_dropped_keys()
             && (core.free_discarded_states() || self.machine.free_dropped_keys(KEYS_FREED_PER_TURN))
     }
 
-    fn holds_too_much_twice(&self, core: &Core, room: u64) -> bool {
+    fn holds_too_much_twice(&self, core: &CoreState, room: u64) -> bool {
         let received = core.node_incoming_snapshot_bytes();
         let bytes_max = core.config.transfer_copy_bytes_max();
         // Small states may stay, because all of them together are within the limit.
@@ -76,11 +76,11 @@ impl Replica {
     }
 
     /// Whether nothing uses the keys. The replica's own snapshot would keep them in memory.
-    fn can_drop_keys(&self, core: &Core) -> bool {
+    fn can_drop_keys(&self, core: &CoreState) -> bool {
         !self.is_leader() && !self.machine.is_suspended() && !core.snapshots.is_writing(self.group)
     }
 
-    fn drop_keys(&mut self, core: &mut Core, now: Time) {
+    fn drop_keys(&mut self, core: &mut CoreState, now: Time) {
         if !self.is_quarantined() {
             self.quarantine_for_log_gap(core, now);
         }

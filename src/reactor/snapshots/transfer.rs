@@ -25,7 +25,7 @@ use sunstar_pool::{SpoolId, SpoolResult};
 use sunstar_raft as raft;
 use sunstar_wire::peer::{ChunkAck, PeerBody, SnapshotChunk};
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::snapshots::PendingInstall;
@@ -41,7 +41,7 @@ const RESTORE_BYTES_PER_TURN: usize = CHUNK_BYTES;
 
 impl Replica {
     /// Begins to send a snapshot to the follower `to`, unless one is in flight already.
-    pub(crate) fn send_snapshot(&mut self, core: &mut Core, to: NodeId, now: Time) {
+    pub(crate) fn send_snapshot(&mut self, core: &mut CoreState, to: NodeId, now: Time) {
         if core.snapshots.outgoing.contains(self.group, to) {
             return;
         }
@@ -80,7 +80,7 @@ impl Replica {
     /// Handles a follower's acknowledgement of snapshot chunks, or its report that the transfer failed.
     pub(crate) fn handle_snapshot_ack(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         from: NodeId,
         ack: ChunkAck,
         now: Time,
@@ -94,7 +94,7 @@ impl Replica {
 
     /// Ends the transfers to and from this replica that began in another term, and one that its log has overtaken. Their
     /// senders just stop, and an unfinished transfer would keep its memory and keep the node from being ready.
-    pub(crate) fn end_obsolete_transfers(&mut self, core: &mut Core) {
+    pub(crate) fn end_obsolete_transfers(&mut self, core: &mut CoreState) {
         let term = self.raft.term();
         let led_term = self.is_trusted_leader().then_some(term);
         core.snapshots.outgoing.end_stale_transfers(self.group, led_term);
@@ -110,7 +110,7 @@ impl Replica {
 
     pub(crate) fn handle_snapshot_chunk(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         from: NodeId,
         term: Term,
         chunk: &SnapshotChunk<'_>,
@@ -154,7 +154,7 @@ impl Replica {
     }
 
     /// Restores the next snapshot chunk, if any. Returns its length, and whether another chunk waits.
-    fn restore_chunk(&mut self, core: &mut Core, now: Time) -> Option<(usize, bool)> {
+    fn restore_chunk(&mut self, core: &mut CoreState, now: Time) -> Option<(usize, bool)> {
         self.make_room_for_received(core, now);
         if self.free_dropped_keys(core) {
             return Some((RESTORE_BYTES_PER_TURN, true));
@@ -172,7 +172,7 @@ impl Replica {
     }
 
     /// Acknowledges a chunk that was spooled, or schedules the restoring of one that was read back.
-    fn handle_receiver_spool(&mut self, core: &mut Core, result: SpoolResult) {
+    fn handle_receiver_spool(&mut self, core: &mut CoreState, result: SpoolResult) {
         let Some(receiver) = &mut self.incoming_snapshot.receiver else { return };
         let Some(spool) = &mut receiver.spool else { return };
         let sender = receiver.transfer_id;
@@ -189,7 +189,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn abort_receiving(&mut self, core: &mut Core) {
+    pub(crate) fn abort_receiving(&mut self, core: &mut CoreState) {
         if let Some(receiver) = self.incoming_snapshot.receiver.take() {
             receiver.discard(&mut core.states_to_free, &mut core.snapshots.spool_tasks);
         }
@@ -198,7 +198,7 @@ impl Replica {
     /// Ends a transfer with its last acknowledgement: the snapshot was `installed`, or has failed.
     pub(crate) fn end_receiving(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         from: NodeId,
         transfer: u64,
         bytes: u64,
@@ -221,7 +221,7 @@ impl Replica {
     }
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.
-    fn finish_received_snapshot(&mut self, core: &mut Core) -> bool {
+    fn finish_received_snapshot(&mut self, core: &mut CoreState) -> bool {
         let Some(receiver) = &mut self.incoming_snapshot.receiver else { return false };
         let TransferId { node: from, sequence_number: transfer_id, .. } = receiver.transfer_id;
         let (group, bytes) = (self.group, receiver.restored_bytes);
@@ -247,7 +247,13 @@ impl Replica {
         }
     }
 
-    fn send_snapshot_ack(&self, core: &mut Core, to: TransferId, next_offset: u64, failed: bool) {
+    fn send_snapshot_ack(
+        &self,
+        core: &mut CoreState,
+        to: TransferId,
+        next_offset: u64,
+        failed: bool,
+    ) {
         let ack = PeerBody::SnapshotAck(ChunkAck {
             transfer_id: to.sequence_number,
             next_offset,
@@ -257,7 +263,12 @@ impl Replica {
     }
 
     /// Sends the state to a quarantined member that has asked for it.
-    pub(crate) fn send_state_to_quarantined(&mut self, core: &mut Core, from: NodeId, now: Time) {
+    pub(crate) fn send_state_to_quarantined(
+        &mut self,
+        core: &mut CoreState,
+        from: NodeId,
+        now: Time,
+    ) {
         if self.is_trusted_leader() && self.raft.configuration().is_member(from) {
             self.send_snapshot(core, from, now);
         }

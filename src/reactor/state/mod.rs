@@ -1,4 +1,4 @@
-//! The per-subsystem state of `Replica` and `Core`, and the logic that needs only that state.
+//! The per-subsystem state of `Replica` and `CoreState`, and the logic that needs only that state.
 //!
 //! Nothing here depends on `Replica`. The code that acts on replicas is in the sibling folder with the subsystem's
 //! name, whose `mod.rs` explains the subsystem.

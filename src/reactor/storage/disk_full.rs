@@ -29,7 +29,7 @@ use sunstar_base::Time;
 use sunstar_raft::hosting::Fitness;
 use sunstar_wal::SegmentId;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::leadership::LeaderTransferScheduler;
 
@@ -56,7 +56,7 @@ pub(crate) fn segment_creation_failed(
 }
 
 /// Handles a segment that has become ready, which ends a full disk.
-pub(crate) fn segment_ready(core: &mut Core, segment: SegmentId) {
+pub(crate) fn segment_ready(core: &mut CoreState, segment: SegmentId) {
     if core.persistence.is_full() {
         tracing::info!(core = %core.config.core, "the disk has room again");
     }
@@ -64,7 +64,7 @@ pub(crate) fn segment_ready(core: &mut Core, segment: SegmentId) {
 }
 
 /// Returns the health of the core's disk, which decides which Raft messages the core accepts.
-pub(crate) fn disk_health(core: &Core) -> Fitness {
+pub(crate) fn disk_health(core: &CoreState) -> Fitness {
     if core.disk_stall.is_active() {
         Fitness::Stalled
     } else if !core.persistence.is_full() {

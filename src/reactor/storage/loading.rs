@@ -8,7 +8,7 @@ use sunstar_base::{GroupId, Index};
 use sunstar_wal::{EntryRecord, SegmentReadRange};
 
 use crate::convert;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::replica::Replica;
 
@@ -48,7 +48,7 @@ pub(super) fn deliver_loaded_entries(host: &mut Host, records: Vec<(GroupId, Ent
 
 impl Replica {
     /// Returns the next entry to load from disk, if it is committed and within the read-ahead limit.
-    pub(super) fn next_entry_to_load(&self, core: &Core) -> Option<(GroupId, Index)> {
+    pub(super) fn next_entry_to_load(&self, core: &CoreState) -> Option<(GroupId, Index)> {
         let (next, applied) = (*self.raft.unloaded()?.start(), self.raft.applied_index());
         // With lanes, count from the last entry that was passed to the merge, which limits its own queue. A quarantined
         // replica may pass none, but must advance its log to be repaired.

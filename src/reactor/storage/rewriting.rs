@@ -28,7 +28,7 @@ use super::lagging_followers::update_lagging_followers;
 use super::replay::snapshot_to_shorten_replay;
 use super::size_limit::{data_sized_segment_budget, is_log_too_long};
 use super::skipped::snapshot_after_command_skip;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::memory::shrinking::snapshot_shrunk_state;
@@ -214,7 +214,7 @@ fn copy_entry(host: &mut Host, group: GroupId, record: EntryRecord) {
 /// Handles the result of reading part of the segment being freed. `None` means that no more of the segment is needed.
 /// An unreadable segment must be freed by snapshots.
 pub(super) fn handle_rewrite_read(
-    core: &mut Core,
+    core: &mut CoreState,
     read: Option<(&SegmentReadRange, Result<GroupEntries, LogError>)>,
 ) {
     let Some(rewrite) = &mut core.log_retention.segment_rewrite else { return };

@@ -11,7 +11,7 @@
 //! full speed if the disk is short of space, or once it keeps 5 % of its group's data as old values.
 
 use super::lagging_followers::update_lagging_followers;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::state::snapshots::throttle::SNAPSHOT_BYTES_PER_LOG_BYTE;
 
@@ -31,21 +31,21 @@ pub(crate) fn record_free_space(host: &mut Host, free_bytes: u64) {
 }
 
 /// Returns the free disk space with which all cores can write a snapshot at once while their logs keep growing.
-pub(crate) fn needed_disk_bytes(core: &Core) -> u64 {
+pub(crate) fn needed_disk_bytes(core: &CoreState) -> u64 {
     let logs = core.config.always_allowed_log_bytes().saturating_mul(core.config.core_count.into());
     size_with_log_growth(core.node_bytes()).saturating_add(logs)
 }
 
 /// Whether the log has too many segments, so that the oldest is to be freed. Those that are kept for followers do not
 /// count, since no snapshot would free them.
-pub(super) fn is_log_too_long(core: &Core) -> bool {
+pub(super) fn is_log_too_long(core: &CoreState) -> bool {
     let log = core.persistence.log();
     let segments = log.live_segment_count() - log.retained_segment_count();
     segments as u64 > segments_max(core)
 }
 
 /// Returns how many segments make the log as large as this core's data; 0 if the disk lacks space for a long log.
-pub(super) const fn data_sized_segment_budget(core: &Core) -> u64 {
+pub(super) const fn data_sized_segment_budget(core: &CoreState) -> u64 {
     if core.log_retention.has_disk_space {
         core.usage.state_bytes / core.config.segment_bytes
     } else {
@@ -53,7 +53,7 @@ pub(super) const fn data_sized_segment_budget(core: &Core) -> u64 {
     }
 }
 
-fn segments_max(core: &Core) -> u64 {
+fn segments_max(core: &CoreState) -> u64 {
     data_sized_segment_budget(core).max(core.config.live_segments_max as u64)
 }
 

@@ -12,7 +12,7 @@ use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
 use super::ClockTimers;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::state::ReplicaIndex;
 
@@ -74,7 +74,7 @@ impl ClockTimers {
 /// Returns how far the voters' median wall clock is ahead of `log_time`. With two middle clocks, the offset between
 /// them that is nearest to `current`. `None` while a voter that is up has not reported its clock.
 fn wall_clock_offset(
-    core: &Core,
+    core: &CoreState,
     members: &Configuration,
     log_time: WallTime,
     current: i64,

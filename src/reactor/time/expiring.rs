@@ -18,7 +18,7 @@ use sunstar_base::{Bytes, Index, Micros, Time, WallTime};
 use sunstar_wire::movement::Order;
 
 use super::ClockTimers;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::ReplicaIndex;
@@ -60,7 +60,7 @@ impl ClockTimers {
 
 impl Replica {
     /// Returns when the leader proposes its next expiry entry: at the first key's expiry, subject to the rate limit.
-    fn next_expiry_proposal_at(&mut self, core: &Core, now: Time) -> Option<Time> {
+    fn next_expiry_proposal_at(&mut self, core: &CoreState, now: Time) -> Option<Time> {
         if !self.is_trusted_leader() || !self.slots.has_adopted_map() {
             self.clock_state.expirer.last_expiry_entry_index = Index::ZERO;
             self.clock_state.expirer.has_read_awaiting_expiry = false;
@@ -87,7 +87,7 @@ impl Replica {
     }
 
     /// Proposes an entry without client commands, whose timestamp advances the state machine's clock.
-    fn propose_time_advance(&mut self, core: &Core, now: Time, is_paused: bool) {
+    fn propose_time_advance(&mut self, core: &CoreState, now: Time, is_paused: bool) {
         self.clock_state.expirer.proposal_failed_at = Some(now);
         // Keys expire only when a new entry advances log time. On a full disk, write such an entry only if a read waits
         // for it. None is needed if commands are queued, because their entry does the same.

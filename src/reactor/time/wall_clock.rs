@@ -5,7 +5,7 @@ use sunstar_raft::hosting::LogClock;
 use sunstar_wire::peer::PeerClock;
 
 use super::ClockTimers;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::replica::clock::logged_wall_clock_offset;
@@ -47,7 +47,7 @@ impl ClockTimers {
     }
 
     /// Records the new `offset` after this node's wall clock was set or has drifted. Core 0 notifies the other nodes.
-    pub(crate) fn set_wall_clock_offset(&mut self, core: &mut Core, now: Time, offset: u64) {
+    pub(crate) fn set_wall_clock_offset(&mut self, core: &mut CoreState, now: Time, offset: u64) {
         core.config.wall_clock_offset_us = offset;
         self.next_wall_clock_check_at = Some(now);
         if core.config.core.0 > 0 {

@@ -7,7 +7,7 @@ use sunstar_raft as raft;
 use super::Reactor;
 use crate::admin::AdminCaller;
 use crate::convert::map::decode_map;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::Effects;
 use crate::master::map::{send_map_epoch, send_map_to_cores};
 use crate::master::own_address::ADDRESS_TICKET;
@@ -135,7 +135,7 @@ impl Reactor {
         let hubs: Vec<NodeId> = self.host.core.shard_master_nodes().collect();
         let here =
             self.host.replicas.iter().filter(|it| it.is_hosted()).map(|it| (it.group, &it.raft));
-        let Core { peers, config, map, .. } = &mut self.host.core;
+        let CoreState { peers, config, map, .. } = &mut self.host.core;
         for node in peers.recompute_monitored_set(config.node, map, &hubs, here, effects) {
             self.shard_master.resync_map_with(&mut self.host.core, node);
             announce_all_locations(&mut self.host, node);

@@ -3,13 +3,13 @@
 use sunstar_base::Time;
 use sunstar_raft as raft;
 
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::replica::Replica;
 use crate::state::storage::persistence::StagingRole;
 
 impl Replica {
     /// Processes Raft's output. Log records are only staged, since `Persistence` writes those of all groups together.
-    pub(crate) fn process_output(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn process_output(&mut self, core: &mut CoreState, now: Time) {
         self.update_log_clock(now);
         self.propose_forwarded(core, now);
         self.log_repair_completed();
@@ -53,7 +53,7 @@ impl Replica {
         }
     }
 
-    fn staging_role(&self, core: &Core, now: Time) -> StagingRole {
+    fn staging_role(&self, core: &CoreState, now: Time) -> StagingRole {
         if self.raft_output.entries.is_empty() || self.is_multi_lane() {
             return StagingRole::Other;
         }
@@ -67,7 +67,7 @@ impl Replica {
     }
 
     /// Proposes the entries that other nodes' replicas have forwarded to this one.
-    fn propose_forwarded(&mut self, core: &Core, now: Time) {
+    fn propose_forwarded(&mut self, core: &CoreState, now: Time) {
         for forwarded in std::mem::take(&mut self.raft_output.forwarded) {
             let time = self.log_time(core, now);
             self.raft.accept(now, time, forwarded, &mut self.raft_output);

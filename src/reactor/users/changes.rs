@@ -7,7 +7,7 @@ use sunstar_wire::movement::Order;
 
 use super::state::{AclUserReplicator, PendingChange};
 use crate::admin::{AdminCaller, AdminRequests};
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::messages::master::PlacementView;
@@ -79,7 +79,7 @@ impl AclUserReplicator {
 
     pub(super) fn answer_synced_changes(
         &mut self,
-        core: &mut Core,
+        core: &mut CoreState,
         admin: &mut AdminRequests,
         now: Time,
     ) {
@@ -92,7 +92,7 @@ impl AclUserReplicator {
         }
     }
 
-    fn is_synced(&self, core: &Core, change: &PendingChange, now: Time) -> bool {
+    fn is_synced(&self, core: &CoreState, change: &PendingChange, now: Time) -> bool {
         let PendingChange { table_version, applied_at, .. } = *change;
         let versions = |node| self.table_versions_of(core, node);
         let enforces = |node| versions(node).is_some_and(|it| it.enforced >= table_version);
@@ -104,7 +104,7 @@ impl AclUserReplicator {
     }
 
     /// Returns the groups' configurations. A change of ACL users is acknowledged once a majority of each has stored it.
-    fn required_quorums<'a>(&self, core: &'a Core) -> impl Iterator<Item = &'a Configuration> {
+    fn required_quorums<'a>(&self, core: &'a CoreState) -> impl Iterator<Item = &'a Configuration> {
         let exempt = &self.groups_without_slots;
         let groups = core.map.all_groups().filter(move |info| !exempt.contains(&info.id.base()));
         groups.filter_map(|info| Some(&core.group_directory.find(info.id)?.configuration))

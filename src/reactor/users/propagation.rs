@@ -13,7 +13,7 @@ use sunstar_wire::retries::Repeat;
 
 use super::state::{AclUserReplicator, TableVersions};
 use crate::admin::AdminRequests;
-use crate::core::Core;
+use crate::core::CoreState;
 use crate::effects::{CoreMessage, Effects};
 use crate::host::Host;
 use crate::messages::users::UsersUpdate;
@@ -23,13 +23,13 @@ const QUERY_BACKOFF: Backoff = Backoff::from_millis(200, 800);
 
 impl AclUserReplicator {
     /// Adopts the user table that was on the disk at the start.
-    pub(crate) fn load_stored(&mut self, core: &mut Core, table: &UserTable) {
+    pub(crate) fn load_stored(&mut self, core: &mut CoreState, table: &UserTable) {
         (self.version_on_disk, self.version_being_written) = (table.version, table.version);
         self.install_user_table_if_newer(core, table);
     }
 
     /// Records which `version` of the ACL user table a peer has announced, and has the table fetched if it is newer.
-    pub(crate) fn handle_peer_version(&mut self, core: &mut Core, from: NodeId, version: u64) {
+    pub(crate) fn handle_peer_version(&mut self, core: &mut CoreState, from: NodeId, version: u64) {
         let is_first_core = core.config.core == CoreId(0);
         let versions = &mut self.versions_by_node;
         if is_first_core && versions.get(&from).is_none_or(|it| it.received < version) {
@@ -53,7 +53,12 @@ impl AclUserReplicator {
         self.schedule_sync();
     }
 
-    pub(crate) fn receive(&mut self, core: &mut Core, from: NodeId, message: &UsersMessage<'_>) {
+    pub(crate) fn receive(
+        &mut self,
+        core: &mut CoreState,
+        from: NodeId,
+        message: &UsersMessage<'_>,
+    ) {
         let &UsersMessage { held, applied, stored, asks, table } = message;
         let node = self.versions_by_node.entry(from).or_default();
         (node.enforced, node.on_disk) = (node.enforced.max(applied), node.on_disk.max(stored));
@@ -67,7 +72,12 @@ impl AclUserReplicator {
         }
     }
 
-    pub(crate) fn handle_update(&mut self, core: &mut Core, from: CoreId, update: UsersUpdate) {
+    pub(crate) fn handle_update(
+        &mut self,
+        core: &mut CoreState,
+        from: CoreId,
+        update: UsersUpdate,
+    ) {
         self.schedule_sync();
         match update {
             UsersUpdate::NewestUserTable(table) => self.install_user_table_if_newer(core, &table),
@@ -84,7 +94,7 @@ impl AclUserReplicator {
         }
     }
 
-    pub(super) fn install_user_table_if_newer(&mut self, core: &mut Core, table: &UserTable) {
+    pub(super) fn install_user_table_if_newer(&mut self, core: &mut CoreState, table: &UserTable) {
         if table.version <= self.user_table.version {
             return;
         }
@@ -162,7 +172,7 @@ impl AclUserReplicator {
 
     /// Stores a new table, and announces this node's progress. The table is enforced before it is
     /// stored: a full disk must not keep a revoked password alive.
-    fn store_and_announce(&mut self, core: &mut Core, effects: &mut Effects) {
+    fn store_and_announce(&mut self, core: &mut CoreState, effects: &mut Effects) {
         let own = self.local_table_versions(core.config.core_count);
         if std::mem::replace(&mut self.version_being_written, own.received) < own.received {
             effects.user_table_write = Some(self.user_table.clone());
@@ -175,7 +185,7 @@ impl AclUserReplicator {
     }
 
     /// Queries the nodes whose user table versions are missing or outdated. Retries, since messages may be lost.
-    fn query_node_versions(&mut self, core: &mut Core, now: Time, is_due: bool) {
+    fn query_node_versions(&mut self, core: &mut CoreState, now: Time, is_due: bool) {
         let awaited = self.unsynced_changes.last().map_or(0, |change| change.table_version);
         let mut nodes = core.peers.broadcast_targets();
         nodes.retain(|node| match self.versions_by_node.get(node) {
@@ -193,14 +203,18 @@ impl AclUserReplicator {
     }
 
     /// Returns the user table versions of `node`, if it is this node, or is up and has reported them.
-    pub(super) fn table_versions_of(&self, core: &Core, node: NodeId) -> Option<TableVersions> {
+    pub(super) fn table_versions_of(
+        &self,
+        core: &CoreState,
+        node: NodeId,
+    ) -> Option<TableVersions> {
         if node == core.config.node {
             return Some(self.local_table_versions(core.config.core_count));
         }
         self.versions_by_node.get(&node).copied().filter(|_| core.peers.is_up(node))
     }
 
-    fn send_table_versions(&self, core: &mut Core, to: NodeId, asks: bool, with_table: bool) {
+    fn send_table_versions(&self, core: &mut CoreState, to: NodeId, asks: bool, with_table: bool) {
         let TableVersions { received: held, enforced: applied, on_disk: stored } =
             self.local_table_versions(core.config.core_count);
         let table = if with_table { &self.user_table.bytes[..] } else { &[] };
@@ -214,7 +228,7 @@ impl AclUserReplicator {
 ///
 /// Until a group announces its members, only its initial ones are known. It is then left out if they have changed, or
 /// if this node is one of them and has a replaced disk: it could mistake its empty table for the cluster's.
-fn user_table_quorums(core: &Core) -> impl Iterator<Item = &Configuration> {
+fn user_table_quorums(core: &CoreState) -> impl Iterator<Item = &Configuration> {
     let owners = LazyCell::new(|| core.map.owning_groups());
     let is_witness =
         move |it: &&GroupInfo| it.id == META || owners.binary_search(&it.id.base()).is_ok();
@@ -227,10 +241,10 @@ fn user_table_quorums(core: &Core) -> impl Iterator<Item = &Configuration> {
     })
 }
 
-fn send_to_first_core(core: &mut Core, update: UsersUpdate) {
+fn send_to_first_core(core: &mut CoreState, update: UsersUpdate) {
     core.send_to_core(CoreId(0), CoreMessage::UsersUpdate(Box::new(update)));
 }
 
-fn broadcast_to_cores(core: &mut Core, update: &UsersUpdate) {
+fn broadcast_to_cores(core: &mut CoreState, update: &UsersUpdate) {
     core.broadcast_to_cores(|| CoreMessage::UsersUpdate(Box::new(update.clone())));
 }

@@ -10,7 +10,7 @@ use sunstar_placement::{DEFAULT_REPLICAS, ShardMap};
 
 use super::{LifecycleRun, NodeInstance};
 use crate::event::{Event, FaultEnd};
-use crate::process::Core;
+use crate::process::SimulatedCore;
 use crate::run_report::Failure;
 
 /// How often the operator probes readiness. A simulated replica catches up within a few round trips.
@@ -113,7 +113,7 @@ impl LifecycleRun<'_, '_> {
     }
 }
 
-fn core_report(core: &Core) -> CoreReport {
+fn core_report(core: &SimulatedCore) -> CoreReport {
     let gateway_outage = core.transport.as_ref().and_then(|it| it.gateway.outage());
     let meters = CoreMetrics { gateway_outage, ..CoreMetrics::default() };
     CoreReport { status: core.reactor.status(false), meters, ..CoreReport::default() }
