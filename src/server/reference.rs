@@ -7,6 +7,7 @@ use clap::{Arg, Args, Command};
 use sunstar_cli::access::AccessFlags;
 
 use super::command_line;
+use super::config::settings::SETTINGS;
 use super::config::sources::setting_flags;
 
 #[test]
@@ -123,10 +124,13 @@ fn row(argument: &Arg) -> String {
         }
     };
     let choices = argument.get_possible_values();
+
+    let setting = SETTINGS.iter().find(|it| argument.get_id() == it.flag);
     let aliases = argument.get_visible_aliases().unwrap_or_default();
     note("one of", choices.iter().map(|it| format!("`{}`", it.get_name())).collect());
     note("default", argument.get_default_values().iter().map(|it| prose(&it.display())).collect());
     note("env", argument.get_env().iter().map(|it| prose(&it.display())).collect());
+    note("in the file", setting.iter().map(|it| format!("`{}`", it.name)).collect());
     note("alias", aliases.iter().map(|it| format!("--{it}")).collect());
     let cells = [format!("`{argument}`"), parts.join(" ")];
     format!("| {} |", cells.map(|cell| cell.replace('|', "\\|")).join(" | "))

@@ -16,12 +16,9 @@ use crate::support::{ONE, THREE, items, restart_wiped, sunstar, testbed};
 
 #[test]
 fn the_table_of_settings_is_that_of_the_code() {
-    let actual = SETTINGS.iter().map(|it| format!("{} --{} {}", it.name, it.flag, it.default));
-    let page = read("docs/cluster.md");
-    // A computed default is empty in the code, and is not in backquotes on the page.
-    let documented = rows(&page, "Setting")
-        .map(|row| [0, 1, 2].map(|at| quoted(row[at]).next().unwrap_or_default()).join(" "));
-    assert_same(documented, actual);
+    let page = read("docs/command-line.md");
+    let names = between(&page, "[in the file: `", "`]").map(str::to_owned);
+    assert_same(names, SETTINGS.iter().map(|it| it.name.to_owned()));
 }
 
 #[test]
