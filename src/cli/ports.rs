@@ -134,7 +134,11 @@ pub fn describe_closed_ports(addresses: &[String]) -> Option<String> {
     Some(addresses.iter().map(describe).collect::<Option<Vec<_>>>()?.join(", "))
 }
 
-fn connect_plain(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+/// Connects to the first reachable IP address of `address`, without TLS.
+///
+/// # Errors
+/// If no IP address accepts the connection within its share of `timeout`.
+pub fn connect_plain(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let targets: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
     let mut failed = io::Error::other(format!("{address} names no address"));
     // Divide the timeout, so that one unresponsive IP address leaves time for the rest.

@@ -9,7 +9,6 @@ pub use sunstar_migration::{
     parse_aof_commands, parse_cluster_nodes, parse_manifest_entries, parse_redis_replies,
     parse_redis_url,
 };
-pub use sunstar_remote::http::parse_response as http_response;
 
 use super::config::layers::Layers;
 use super::config::machine::MachineResources;

@@ -65,6 +65,17 @@ impl ClientTls {
             server_name(address).and_then(|name| ClientConnection::new(self.0.clone(), name));
         Ok(Tunnel::new(connection.map_err(|error| handshake_error(&error))?.into()))
     }
+
+    /// Returns what another library needs to begin the same session as [`connect`](Self::connect).
+    ///
+    /// # Errors
+    /// If no certificate can name the host of `address`.
+    pub fn config_and_name(
+        &self,
+        address: &str,
+    ) -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
+        Ok((self.0.clone(), server_name(address).map_err(|error| handshake_error(&error))?))
+    }
 }
 
 impl From<ClientConfig> for ClientTls {

@@ -166,7 +166,12 @@ pub(crate) fn from_webpki(error: webpki::Error) -> Error {
 
 /// Converts a TLS error to `PermissionDenied` and adds a remedy. Returns other errors unchanged.
 pub fn explain(error: io::Error) -> io::Error {
-    error.downcast::<Error>().map_or_else(|other| other, |error| handshake_error(&error))
+    explain_refusal(&error).unwrap_or(error)
+}
+
+/// Like [`explain`], but returns `None` for an error that is not of TLS.
+pub fn explain_refusal(error: &io::Error) -> Option<io::Error> {
+    error.get_ref()?.downcast_ref().map(handshake_error)
 }
 
 pub(crate) fn handshake_error(error: &Error) -> io::Error {

@@ -59,6 +59,6 @@ mod verifier;
 pub use client::{ClientTls, host_of};
 pub use crypto::crypto_provider;
 pub use diagnostics::CertDiagnostics;
-pub use error::{TlsError, explain};
+pub use error::{TlsError, explain, explain_refusal};
 pub use node::{CertRequirements, NodeFiles, NodeTls};
 pub use tunnel::{HANDSHAKE_BYTE, Stream, Tunnel};

@@ -69,8 +69,8 @@ const RESTRICTIONS: &[Restriction] = &[
             "tokio::time",
         ],
         harmless: &[],
-        allowed: &["client/drivers/tokio", "server/backup/store_retry.rs"],
-        reason: "tokio is optional: only one driver of the client and the object stores run on it",
+        allowed: &["client/drivers/tokio", "server/backup/store_retry.rs", "server/remote/http.rs"],
+        reason: "tokio is optional: only one driver of the client, the object stores and admin requests run on it",
     },
     Restriction {
         prefixes: &["async", "await"],
@@ -91,6 +91,7 @@ const RESTRICTIONS: &[Restriction] = &[
             "raft_server/io",
             "raft_server/sessions",
             "raft_server/testing",
+            "server/remote/http.rs",
         ],
         reason: "protocol logic is driven, it never waits: what is simulated is what ships",
     },

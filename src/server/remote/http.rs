@@ -1,12 +1,12 @@
-//! Requests to an administration port: `hyper` on one blocking connection each.
+//! Requests to an administration port: `hyper` on one connection each.
 //!
 //! Nothing here reads a proxy from the environment, follows a redirect or repeats a request. So credentials go only to
 //! the address that was named, and a change is sent once.
+//!
+//! Each request blocks its thread on a `tokio` runtime of its own, so it must not be made from a task of another.
 
 use std::error::Error;
-use std::io::{self, Cursor, ErrorKind, Read, Write};
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -15,13 +15,17 @@ use hyper::Request;
 use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
 use hyper::http::request::Builder;
-use hyper::rt::ReadBufCursor;
+use hyper_util::rt::TokioIo;
 use sunstar_admin::{CLUSTER_HEADER, GroupRefusal, PROGRAM_HEADER, parse_cluster_header};
 use sunstar_base::ClusterId;
+use sunstar_cli::ports::connect_plain;
 use sunstar_client::Credentials;
-use sunstar_tls::{Stream, explain};
+use sunstar_tls::{explain, explain_refusal};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
-use super::connection::{auth_and_tls, connect};
+use super::connection::auth_and_tls;
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -47,7 +51,7 @@ impl Response {
     }
 }
 
-/// Sends a GET for `path` to `address` (host:port). `timeout` applies to connecting and to each read.
+/// Sends a GET for `path` to `address` (host:port). `timeout` applies to connecting and to each wait for the node.
 ///
 /// # Errors
 /// If no HTTP response arrives in time.
@@ -78,7 +82,7 @@ pub(crate) fn send(
     if cluster != ClusterId(0) {
         request = request.header(CLUSTER_HEADER, format!("{:016x}", cluster.0));
     }
-    Ok(send_request(connect(address, timeout)?, address, request, body.unwrap_or_default())?.0)
+    Ok(send_request(address, request, body.unwrap_or_default(), timeout)?.0)
 }
 
 /// Sends a GET, and also returns the node's cluster ID.
@@ -87,17 +91,17 @@ pub(crate) fn get_response_and_cluster_id(
     path: &str,
     timeout: Duration,
 ) -> io::Result<ResponseWithClusterId> {
-    send_request(connect(address, timeout)?, address, Request::get(path), "")
+    send_request(address, Request::get(path), "", timeout)
 }
 
 /// A response and the cluster ID in its headers. Nodes omit the ID while starting, and before release 0.1.5.
 type ResponseWithClusterId = (Response, Option<ClusterId>);
 
 fn send_request(
-    stream: Box<dyn Stream>,
     address: &str,
     request: Builder,
     body: &str,
+    timeout: Duration,
 ) -> io::Result<ResponseWithClusterId> {
     let mut request =
         request.header(HOST, address).header(CONNECTION, "close").header(PROGRAM_HEADER, "1");
@@ -106,17 +110,57 @@ fn send_request(
         request = request.header(AUTHORIZATION, format!("Basic {login}"));
     }
     let request = request.body(body.to_owned()).map_err(io::Error::other)?;
-    round_trip(stream, request).map_err(|error| describe_error(&*error))
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async { round_trip(connect(address, timeout).await?, request, timeout).await })
+}
+
+/// A connection, with or without TLS.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+async fn connect(address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+    let socket = connect_plain(address, timeout)?;
+    socket.set_nodelay(true)?;
+    socket.set_nonblocking(true)?;
+    let socket = TcpStream::from_std(socket)?;
+    let Some(tls) = &auth_and_tls().tls else { return Ok(Box::new(socket)) };
+    let (config, name) = tls.config_and_name(address)?;
+    let session = within(timeout, TlsConnector::from(config).connect(name, socket)).await?;
+    Ok(Box::new(session.map_err(|error| describe_error(&explain(error)))?))
+}
+
+async fn round_trip(
+    stream: Box<dyn Stream>,
+    request: Request<String>,
+    timeout: Duration,
+) -> io::Result<ResponseWithClusterId> {
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+    // An error of the connection reaches the future that awaits the headers or the body.
+    tokio::spawn(connection);
+    let response = within(timeout, sender.send_request(request)).await?.map_err(|error| {
+        // In TLS 1.3, a node refuses a client's certificate only after the client has finished its handshake.
+        io_cause(&error).and_then(explain_refusal).unwrap_or_else(|| describe_error(&error))
+    });
+    let (head, frames) = response?.into_parts();
+    let (mut frames, mut body) = (Limited::new(frames, RESPONSE_MAX), Vec::new());
+    while let Some(frame) = within(timeout, frames.frame()).await? {
+        let frame = frame.map_err(|error| describe_error(&*error))?;
+        body.extend_from_slice(&frame.into_data().unwrap_or_default());
+    }
+    Ok((Response { code: head.status.as_u16(), body }, parse_cluster_header(&head.headers)))
+}
+
+async fn within<T>(timeout: Duration, step: impl Future<Output = T>) -> io::Result<T> {
+    let result = tokio::time::timeout(timeout, step).await;
+    result.map_err(|_| io::Error::new(ErrorKind::TimedOut, "it has not answered in time"))
 }
 
 /// Converts an HTTP error into a readable one. It blames a wrong port only if the response was not HTTP.
 fn describe_error(error: &(dyn Error + 'static)) -> io::Error {
-    let mut causes = std::iter::successors(Some(error), |&it| it.source());
     let is_foreign = error.downcast_ref::<hyper::Error>().is_none_or(hyper::Error::is_parse);
-    match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
-        Some(cause) if cause.kind() == ErrorKind::WouldBlock => {
-            io::Error::new(cause.kind(), "it has not answered in time")
-        }
+    match io_cause(error) {
         Some(cause) if cause.kind() != ErrorKind::UnexpectedEof => {
             io::Error::new(cause.kind(), cause.to_string())
         }
@@ -130,101 +174,8 @@ fn describe_error(error: &(dyn Error + 'static)) -> io::Error {
     }
 }
 
-fn round_trip(
-    stream: Box<dyn Stream>,
-    request: Request<String>,
-) -> Result<ResponseWithClusterId, Box<dyn Error + Send + Sync>> {
-    let (mut sender, connection) =
-        block_on(http1::handshake(BlockingStream { stream, has_sent_request: false }), || {})?;
-    let mut connection = Some(connection);
-    // Drop the connection once it finishes, so that its error reaches the future awaiting the headers or the body.
-    let mut advance = || {
-        let context = &mut Context::from_waker(Waker::noop());
-        connection.take_if(|connection| Pin::new(connection).poll(context).is_ready());
-    };
-    let (head, body) = block_on(sender.send_request(request), &mut advance)?.into_parts();
-    let body = block_on(Limited::new(body, RESPONSE_MAX).collect(), advance)?;
-    let response = Response { code: head.status.as_u16(), body: body.to_bytes().into() };
-    Ok((response, parse_cluster_header(&head.headers)))
-}
-
-/// Calls `advance` until `future` is ready. This does not spin, because `advance` blocks while it waits for the node.
-fn block_on<T>(future: impl Future<Output = T>, mut advance: impl FnMut()) -> T {
-    let mut future = pin!(future);
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(output) => return output,
-            Poll::Pending => advance(),
-        }
-    }
-}
-
-/// Adapts a blocking stream to `hyper`'s I/O traits.
-struct BlockingStream {
-    stream: Box<dyn Stream>,
-    /// Whether the request was written. `hyper` reads first, which would otherwise block until the timeout.
-    has_sent_request: bool,
-}
-
-impl hyper::rt::Read for BlockingStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-        mut buffer: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        if !self.has_sent_request {
-            return Poll::Pending;
-        }
-        let mut bytes = vec![0; buffer.remaining()];
-        match self.stream.read(&mut bytes) {
-            Ok(count) => buffer.put_slice(&bytes[..count]),
-            Err(error) if error.kind() == ErrorKind::Interrupted => return Poll::Pending,
-            // A starting node closes without a TLS `close_notify`. `hyper` still detects a truncated body.
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
-            Err(error) => return Poll::Ready(Err(explain(error))),
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl hyper::rt::Write for BlockingStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.has_sent_request = true;
-        Poll::Ready(self.stream.write_all(bytes).map(|()| bytes.len()).map_err(explain))
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(self.stream.flush().map_err(explain))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-}
-
-/// The status code and body of an HTTP response, for tests and fuzz targets.
-pub fn parse_response(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
-    /// A mock stream that discards writes and returns canned bytes.
-    struct CannedStream(Cursor<Vec<u8>>);
-    impl Read for CannedStream {
-        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            self.0.read(buffer)
-        }
-    }
-    impl Write for CannedStream {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            Ok(bytes.len())
-        }
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-    let node = Box::new(CannedStream(Cursor::new(bytes.to_vec())));
-    round_trip(node, Request::default()).ok().map(|(it, _)| (it.code, it.body))
+fn io_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a io::Error> {
+    std::iter::successors(Some(error), |&it| it.source()).find_map(|cause| cause.downcast_ref())
 }
 
 /// The size limit of a response. The status of a large node is only a few hundred kilobytes.
@@ -232,25 +183,52 @@ const RESPONSE_MAX: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
-    use super::parse_response as parse;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+    use std::thread;
+
+    use super::*;
+
+    /// Asks a server that sends `answer`, and then closes the connection or else stays silent.
+    fn ask(answer: &[u8], closes: bool, timeout: Duration) -> Result<Response, String> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        thread::scope(|scope| {
+            let server = scope.spawn(|| {
+                let (mut client, _) = listener.accept().unwrap();
+                BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
+                _ = client.write_all(answer);
+                (!closes).then_some(client)
+            });
+            let result = get(&address, "/", timeout);
+            server.join().unwrap();
+            result.map_err(|error| error.to_string())
+        })
+    }
+
+    const LONG: Duration = Duration::from_mins(1);
+    const CUT_BODY: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}";
 
     #[test]
-    fn answers_are_read_plain_and_chunked() {
-        let plain = parse(b"HTTP/1.1 200 OK\r\nA: b\r\n\r\n{}").expect("valid");
-        assert_eq!(plain, (200, b"{}".to_vec()));
-        let head = "HTTP/1.1 503 No\r\nTransfer-Encoding: chunked\r\n\r\n";
-        let bytes = format!("{head}3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n");
-        let chunked = parse(bytes.as_bytes()).expect("valid");
-        assert_eq!(chunked, (503, b"abcde".to_vec()));
+    fn a_redirect_is_returned_and_not_followed() {
+        let answer = b"HTTP/1.1 307 Moved\r\nLocation: /other\r\nContent-Length: 2\r\n\r\n{}";
+        let response = ask(answer, true, LONG).unwrap();
+        assert_eq!((response.code, response.body), (307, b"{}".to_vec()));
     }
 
     #[test]
-    fn non_http_response_is_rejected() {
-        for bad in [&b""[..], b"hello\r\n\r\n", b"HTTP/1.1 abc\r\n\r\n", b"HTTP/1.1 200 OK\r\n"] {
-            assert!(parse(bad).is_none());
+    fn a_failure_says_what_the_other_side_did() {
+        assert!(ask(b"-ERR unknown\r\n", true, LONG).unwrap_err().contains("does not speak HTTP"));
+        for answer in [b"", CUT_BODY] {
+            assert!(ask(answer, true, LONG).unwrap_err().contains("closed the connection"));
+            let silence = ask(answer, false, Duration::from_millis(200));
+            assert_eq!(silence.unwrap_err(), "it has not answered in time");
         }
-        let endless = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\n";
-        assert!(parse(endless).is_none());
-        assert!(parse(b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}").is_none());
+    }
+
+    #[test]
+    fn a_response_beyond_the_size_limit_is_refused() {
+        let answer = [&b"HTTP/1.1 200 OK\r\n\r\n"[..], &vec![0; RESPONSE_MAX + 1]].concat();
+        assert!(ask(&answer, true, LONG).is_err());
     }
 }

@@ -62,11 +62,8 @@ pub(super) fn flag_seeds() -> Vec<Vec<u8>> {
     ])
 }
 
-/// A response to `sunstar ctl`, and the headers of a request to a node.
+/// The headers of a request to a node.
 pub(super) fn http(input: &[u8]) {
-    if let Some((code, body)) = parsers::http_response(input) {
-        assert!(code < 1_000 && body.len() < input.len());
-    }
     let text = String::from_utf8_lossy(input);
     let (credentials, is_foreign) = parse_auth_and_origin(&text);
     assert!(credentials.is_none_or(|it| !it.parts().0.is_empty()));
@@ -76,8 +73,6 @@ pub(super) fn http(input: &[u8]) {
 
 pub(super) fn http_seeds() -> Vec<Vec<u8>> {
     texts(&[
-        "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}",
-        "HTTP/1.1 503 No\r\nTransfer-Encoding: chunked\r\n\r\n3;x\r\nabc\r\na\r\n0123456789\r\n0\r\n\r\n",
         "Authorization: Basic dXNlcjpzZWNyZXQ=\nHost: [::1]:7402\nOrigin: http://[::1]:7402\nSec-Fetch-Site: none",
     ])
 }
