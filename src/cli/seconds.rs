@@ -2,20 +2,27 @@
 
 use std::time::Duration;
 
-/// Reads whole seconds, rounded up. A bare number is seconds, and `never` or `off` is 0.
+/// An effectively infinite duration. Longer ones would overflow when summed or converted to microseconds.
+const DURATION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
+
+/// Reads `500ms`, `1.5h`, `1h 30min`, or a bare number of seconds, capped at a century.
 ///
 /// # Errors
 /// If `text` is not a valid duration. The unit `M` is rejected, because it could mean months or minutes.
-pub fn parse(text: &str) -> Result<u32, String> {
-    if has_unit(text, "M") {
-        return Err("M may be months or minutes: write 6months or 6min".to_owned());
-    }
-    parse_setting(text)
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    reject_ambiguous_unit(text)?;
+    let duration =
+        read(text).ok_or("not a span of time: write one such as 500ms, 10s, 2m or 1h")?;
+    Ok(duration.min(DURATION_MAX))
 }
 
-/// Returns whether the duration in `text` uses `unit`, compared case-sensitively.
-pub fn has_unit(text: &str, unit: &str) -> bool {
-    text.split(|it: char| !it.is_alphabetic()).any(|it| it == unit)
+/// Reads whole seconds, rounded up. `never` or `off` is 0.
+///
+/// # Errors
+/// Those of [`parse_duration`], or if the seconds do not fit.
+pub fn parse(text: &str) -> Result<u32, String> {
+    reject_ambiguous_unit(text)?;
+    parse_setting(text)
 }
 
 /// Like [`parse`], but accepts the unit `M` as minutes, so that existing configurations stay valid.
@@ -25,25 +32,38 @@ pub fn has_unit(text: &str, unit: &str) -> bool {
 pub fn parse_setting(text: &str) -> Result<u32, String> {
     let seconds = match text.trim().to_ascii_lowercase().as_str() {
         "never" | "off" => Some(0),
-        // The text was lowercased, so the unit `M` parses as minutes instead of months.
-        text => text
-            .parse()
-            .ok()
-            .or_else(|| u32::try_from(parse_nanos(text)?.div_ceil(1_000_000_000)).ok()),
+        text => read(text).and_then(|it| u32::try_from(it.as_nanos().div_ceil(1_000_000_000)).ok()),
     };
     seconds.ok_or_else(|| {
         "not a span of time of up to 136 years: write one such as 30s, 5m, 12h or 7d".to_owned()
     })
 }
 
-/// Sums a duration's terms in nanoseconds. `humantime` parses one at a time, as its own sum can overflow and panic.
-fn parse_nanos(mut text: &str) -> Option<u128> {
-    let mut sum = 0;
+/// Returns whether the duration in `text` uses `unit`, compared case-sensitively.
+pub fn has_unit(text: &str, unit: &str) -> bool {
+    text.split(|it: char| !it.is_alphabetic()).any(|it| it == unit)
+}
+
+fn reject_ambiguous_unit(text: &str) -> Result<(), &'static str> {
+    if has_unit(text, "M") {
+        return Err("M may be months or minutes: write 6months or 6min");
+    }
+    Ok(())
+}
+
+/// Reads a bare number of seconds, or terms with units in either case. The unit `M` is therefore minutes.
+fn read(text: &str) -> Option<Duration> {
+    let lowercase = text.trim().to_ascii_lowercase();
+    if let Ok(seconds) = lowercase.parse() {
+        return Duration::try_from_secs_f64(seconds).ok();
+    }
+    // `humantime` gets one term at a time, because its own sum can overflow and panic.
+    let (mut text, mut sum) = (lowercase.as_str(), Duration::ZERO);
     loop {
         let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
         let end =
             text[unit..].find(|it: char| it.is_ascii_digit()).map_or(text.len(), |at| unit + at);
-        sum += humantime::parse_duration(&text[..end]).ok()?.as_nanos();
+        sum = sum.saturating_add(humantime::parse_duration(&text[..end]).ok()?);
         text = &text[end..];
         if text.is_empty() {
             return Some(sum);
@@ -61,28 +81,6 @@ pub fn format(seconds: u32) -> String {
         }
         _ => format!("{seconds}s"),
     }
-}
-
-/// An effectively infinite duration. Longer ones would overflow when summed or converted to microseconds.
-const DURATION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
-
-/// Reads `10s`, `500ms`, `2m`, or a bare number of seconds, capped at a century.
-///
-/// # Errors
-/// If `text` is malformed. The message describes the expected format.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let scale = match unit {
-        "ms" => 1e-3,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(format!("`{unit}` is not a unit of time: write 500ms, 10s, 2m or 1h")),
-    };
-    let number: f64 =
-        number.parse().map_err(|_| format!("`{text}` is not a duration: write 10s or 500ms"))?;
-    Ok(Duration::from_secs_f64((number * scale).min(DURATION_MAX.as_secs_f64())))
 }
 
 #[cfg(test)]
@@ -108,7 +106,9 @@ mod tests {
         assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(parse_duration("2m"), Ok(Duration::from_mins(2)));
         assert_eq!(parse_duration("9999999999999999999"), Ok(DURATION_MAX));
-        for bad in ["", "s", "10x", "-1s", "1..5s"] {
+        assert_eq!(parse_duration("1.5h"), parse_duration("1h 30min"));
+        assert_eq!(parse_duration("18446744073709551615s 1000ms"), Ok(DURATION_MAX));
+        for bad in ["", "s", "10x", "-1s", "-1", "1..5s", "inf", "nan", "never", "5M"] {
             assert!(parse_duration(bad).is_err(), "{bad}");
         }
     }

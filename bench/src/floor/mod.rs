@@ -22,6 +22,7 @@ use serde::Serialize;
 use serde_json::json;
 use sunstar::base::Micros;
 use sunstar::load::LoadOptions;
+use sunstar_cli::seconds::parse_duration;
 
 use self::client::{Client, Load, micros};
 pub(crate) use self::library::Member;
@@ -287,8 +288,8 @@ fn counters(cluster: &Nodes) -> Result<Counters, BenchError> {
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {
-    let seconds = text.parse().ok().filter(|seconds| (0.001..=3600.0).contains(seconds));
-    seconds.map(Duration::from_secs_f64).ok_or("expected seconds from 0.001 to 3600")
+    let possible = Duration::from_millis(1)..=Duration::from_hours(1);
+    parse_duration(text).ok().filter(|it| possible.contains(it)).ok_or("write from 1ms to 1h")
 }
 
 const FILLING: Load = Load { connections: 4, depth: 128 };
