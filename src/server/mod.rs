@@ -28,11 +28,12 @@ pub mod parsers;
 #[cfg(test)]
 mod reference;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::{ArgMatches, FromArgMatches};
-use rustix::fs::Mode;
+use rustix::fs::{Access, Mode, access};
 use rustix::process::umask;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::flag;
@@ -50,6 +51,7 @@ pub fn main() -> ExitCode {
     flag::register(SIGXFSZ, Arc::default()).expect("the signal can be caught");
     // Nearly every file of this program holds keys or passwords.
     let users_mask = umask(Mode::RWXG | Mode::RWXO);
+    keep_temporary_files_on_disk();
     if let Some(code) = backup::maybe_run_worker() {
         return code;
     }
@@ -109,6 +111,17 @@ pub fn main() -> ExitCode {
         _ => unreachable!("every command is matched above"),
     };
     output::exit_code(done.unwrap_or_else(|failure| failure.report()))
+}
+
+/// Makes `/var/tmp` the default of `TMPDIR`. An export, a restore or an import puts all data there, and `/tmp` is often
+/// in RAM. Source: systemd's `file-hierarchy(7)`.
+fn keep_temporary_files_on_disk() {
+    let on_disk = Path::new("/var/tmp");
+    let is_chosen = std::env::var_os("TMPDIR").is_some_and(|it| !it.is_empty());
+    // A container with a read-only root usually has a volume only at `/tmp`.
+    if !is_chosen && access(on_disk, Access::WRITE_OK).is_ok() {
+        _ = tempfile::env::override_temp_dir(on_disk);
+    }
 }
 
 /// Returns whether a subcommand stops in order at SIGINT and SIGTERM.

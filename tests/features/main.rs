@@ -8,6 +8,7 @@ mod collections;
 mod coordination;
 mod cores;
 mod feeds;
+mod files;
 mod following;
 mod gathering;
 mod history;

@@ -67,7 +67,7 @@ struct SlotPieces {
 
 impl SpoolFile {
     pub(super) fn new() -> Result<Self, Failure> {
-        Self::new_in(&ExportSpace::default())
+        Self::new_in(&ExportSpace { directory: tempfile::env::temp_dir(), reserved_bytes: 0 })
     }
 
     pub(super) fn new_in(
@@ -300,7 +300,7 @@ pub(super) fn with_tmpdir_hint<T>(result: io::Result<T>) -> Result<T, Failure> {
     result.map_err(|error| {
         Failure::general(format!(
             "cannot unpack the backup in {}: {error}; set TMPDIR to a directory with more room",
-            std::env::temp_dir().display()
+            tempfile::env::temp_dir().display()
         ))
     })
 }

@@ -20,6 +20,7 @@ USER 7400:7400
 VOLUME /var/lib/sunstar
 # Backups and exports spool there, also under a read-only root.
 VOLUME /tmp
+ENV TMPDIR=/tmp
 EXPOSE 6379 7400 7401 7402
 ENTRYPOINT ["sunstar"]
 CMD ["start"]

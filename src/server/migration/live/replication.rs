@@ -162,6 +162,6 @@ impl<R: Read, W: Write> Read for Tee<R, W> {
 pub(super) fn tmpdir_error(error: io::Error) -> Failure {
     Failure::general(format!(
         "cannot keep the snapshot in {} while it is checked: {error}; set TMPDIR to a directory with room for it",
-        std::env::temp_dir().display()
+        tempfile::env::temp_dir().display()
     ))
 }
