@@ -2,6 +2,7 @@
 
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::process::{self, ExitCode};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -40,8 +41,11 @@ fn serve(node: u32) -> io::Result<()> {
     if std::os::unix::process::parent_id() != node {
         return Err(io::Error::other("the node that has started this process is gone"));
     }
-    // Make the OOM killer choose this process before the node.
-    _ = fs::write("/proc/self/oom_score_adj", "1000");
+    // Make the OOM killer choose this process before the node. If it would kill both, keep the node's score: a higher one
+    // would make the node the first victim whenever the host runs out of memory.
+    if !is_killed_with_its_cgroup(|path| fs::read_to_string(path).ok()) {
+        _ = fs::write("/proc/self/oom_score_adj", "1000");
+    }
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     exit_on_panic(socket.try_clone()?);
     let mut written = None;
@@ -53,6 +57,19 @@ fn serve(node: u32) -> io::Result<()> {
         send_reply(&socket, &WorkerReply::Done(result.map_err(|failure| failure.text)))?;
     }
     Ok(())
+}
+
+/// Returns whether `memory.oom.group` is set on this process's cgroup or above it, as Kubernetes and systemd's
+/// `OOMPolicy=kill` do. `read` returns a file's text.
+fn is_killed_with_its_cgroup(read: impl Fn(&Path) -> Option<String>) -> bool {
+    let cgroups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let Some(own) = cgroups.lines().find_map(|line| line.strip_prefix("0::/")) else {
+        return false;
+    };
+    Path::new(own).ancestors().any(|cgroup| {
+        let flag = Path::new("/sys/fs/cgroup").join(cgroup).join("memory.oom.group");
+        read(&flag).is_some_and(|it| it.trim() == "1")
+    })
 }
 
 /// Makes a panic exit without a core dump, which would contain keys and the store's credentials.
@@ -149,5 +166,27 @@ fn check_has_key_of(newest: &Store, keys: &[BackupKey]) -> Result<(), Failure> {
             KeyError::Wrong(id)
         ))),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cgroup_that_is_killed_as_a_whole_is_found_at_any_level() {
+        for (own, flagged, expected) in [
+            ("0::/\n", "memory.oom.group", true),
+            ("0::/a.slice/b.service\n", "a.slice/b.service/memory.oom.group", true),
+            ("0::/a.slice/b.service\n", "a.slice/memory.oom.group", true),
+            ("0::/a.slice/b.service\n", "a.slice/c.service/memory.oom.group", false),
+            ("4:memory:/\n", "memory.oom.group", false),
+        ] {
+            let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {
+                Ok(file) => Some(format!("{}\n", u8::from(file == flagged))),
+                Err(_) => Some(own.to_owned()),
+            };
+            assert_eq!(is_killed_with_its_cgroup(read), expected, "{own} {flagged}");
+        }
     }
 }
