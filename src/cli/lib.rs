@@ -8,6 +8,7 @@ pub mod ports;
 pub mod seconds;
 pub mod suggestions;
 pub mod table;
+pub mod text_file;
 
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Command};

@@ -1,7 +1,7 @@
 //! Histories as files: JSON Lines, described in `schema/history.md`.
 
 use std::borrow::Cow;
-use std::io::{BufRead, Write};
+use std::io::{BufRead, Read, Write};
 
 use serde::Deserialize;
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
@@ -9,6 +9,9 @@ use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
 use super::record::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 
 const FORMAT_VERSION: u64 = 2;
+
+/// The size limit of the first line. Without it, a wrong file that has no line ends would be read whole.
+const HEADER_BYTES_MAX: u64 = 64 << 10;
 
 /// Writes a history.
 #[derive(Debug)]
@@ -163,7 +166,9 @@ impl History {
         let mut text = Vec::new();
         for line in 1.. {
             text.clear();
-            if input.read_until(b'\n', &mut text)? == 0 {
+            let limit = if history.is_none() { HEADER_BYTES_MAX } else { u64::MAX };
+            let count = input.by_ref().take(limit).read_until(b'\n', &mut text)?;
+            if count == 0 || count as u64 == limit {
                 break;
             }
             let refuse = |cause: String| HistoryError::MalformedLine { line, cause };

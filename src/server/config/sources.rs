@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches};
-use sunstar_cli::{errln, value_flag};
+use sunstar_cli::{errln, text_file, value_flag};
 
 use super::layers::{ConfigError, Layers};
 use super::settings::{SETTINGS, Setting};
@@ -36,7 +36,7 @@ pub(super) fn add_environment(layers: &mut Layers) {
 }
 
 pub(crate) fn add_file(layers: &mut Layers, path: &Path) -> Result<(), ConfigError> {
-    let text = std::fs::read_to_string(path).map_err(|error| ConfigError::Unreadable {
+    let text = text_file::read(path).map_err(|error| ConfigError::Unreadable {
         path: path.to_owned(),
         cause: error.to_string(),
     })?;

@@ -1,8 +1,8 @@
 //! The path to inspect: a data directory, or one file in it.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use sunstar_base::collections::ColdSort;
@@ -11,6 +11,9 @@ use sunstar_cli::failure::Failure;
 use crate::base::{CoreId, GroupId, Index};
 use crate::io::{layout_root, parse_segment_name, parse_snapshot_name};
 use crate::wal::{BLOCK, LogConfig, SegmentId, Superblock};
+
+/// The size up to which a file is read whatever it begins with, so that a report can show its damage.
+const FOREIGN_FILE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Filter {
@@ -68,7 +71,9 @@ impl PathToInspect {
     }
 
     fn read_superblock(&self) -> Option<Superblock> {
-        let mut bytes = fs::read(self.path.join("superblock")).ok()?;
+        let path = self.path.join("superblock");
+        refuse_large_foreign_file(&path, "superblock", |_| false).ok()?;
+        let mut bytes = fs::read(path).ok()?;
         bytes.resize(2 * BLOCK, 0);
         Superblock::decode([&bytes[..BLOCK], &bytes[BLOCK..]]).ok().map(|(block, _)| block)
     }
@@ -131,6 +136,27 @@ impl CoreDirectory {
     pub(super) fn newest_snapshots(&self) -> BTreeMap<GroupId, &Path> {
         self.snapshots.iter().map(|((group, _), path)| (*group, path.as_path())).collect()
     }
+}
+
+/// Refuses a large file before it is read into memory, unless `is_of_kind` accepts its first block.
+pub(super) fn refuse_large_foreign_file(
+    path: &Path,
+    kind: &str,
+    is_of_kind: impl FnOnce(&[u8]) -> bool,
+) -> Result<(), Failure> {
+    let size = fs::metadata(path).map_err(read_error(path))?.len();
+    if size <= FOREIGN_FILE_BYTES_MAX {
+        return Ok(());
+    }
+    let mut start = [0; BLOCK];
+    File::open(path).and_then(|it| it.read_exact_at(&mut start, 0)).map_err(read_error(path))?;
+    if is_of_kind(&start) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "`{}` has {size} bytes, and is no {kind} that this release reads: name a node's data directory",
+        path.display()
+    )))
 }
 
 pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {

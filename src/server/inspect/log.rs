@@ -3,7 +3,10 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{CoreDirectory, Filter, PathToInspect, file_name, read_error, read_file};
+use super::location::{
+    CoreDirectory, Filter, PathToInspect, file_name, read_error, read_file,
+    refuse_large_foreign_file,
+};
 use super::report::{Report, ReportSection, Table};
 use crate::base::{GroupId, Index};
 use crate::io::{parse_segment_name, read_end_mark};
@@ -25,7 +28,11 @@ pub(super) struct CoreLog {
 /// Builds the report for the logs of all selected cores, or for one segment file.
 pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.single_file() {
-        let segment = parse_segment_name(&file_name(path)).unwrap_or_default();
+        let named = parse_segment_name(&file_name(path));
+        let segment = named.unwrap_or_default();
+        refuse_large_foreign_file(path, "log segment", |start| {
+            named.is_some() || segment_header(&SegmentView::parse(segment, start)).is_some()
+        })?;
         let mut view = LogView::default();
         view.push(SegmentView::parse(segment, &read_file(path)?));
         return Ok(Report { sections: segment_sections(&view, "", wanted) });

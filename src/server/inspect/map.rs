@@ -3,11 +3,11 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{PathToInspect, file_name, read_file};
+use super::location::{PathToInspect, file_name, read_file, refuse_large_foreign_file};
 use super::report::{Report, ReportSection, Table};
 use crate::io::StoredMap;
 use crate::placement::{GroupInfo, NodeInfo};
-use crate::wal::ShardMapFile;
+use crate::wal::{MapFileError, ShardMapFile};
 
 pub(super) fn build_report(location: &PathToInspect) -> Result<Report, Failure> {
     let path = location.file_or("map");
@@ -18,6 +18,9 @@ pub(super) fn build_report(location: &PathToInspect) -> Result<Report, Failure> 
             path.display()
         )));
     }
+    refuse_large_foreign_file(&path, "shard map", |start| {
+        !matches!(ShardMapFile::decode(start), Err(MapFileError::NotAMap(_)))
+    })?;
     let bytes = read_file(&path)?;
     let mut part = ReportSection::new(file_name(&path));
     part.add_field("bytes", bytes.len());

@@ -5,16 +5,22 @@ use std::path::Path;
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{Filter, PathToInspect, file_name, read_file};
+use super::location::{Filter, PathToInspect, file_name, read_file, refuse_large_foreign_file};
 use super::log::CoreLog;
 use super::report::{Report, ReportSection};
 use crate::base::{GroupId, NodeId};
+use crate::io::parse_snapshot_name;
 use crate::kv::{Machine, RestoreError, Restorer};
-use crate::wal::{SnapshotHeader, read_snapshot};
+use crate::wal::{SnapshotHeader, SnapshotReader, read_snapshot};
 
 /// Builds the report for all selected snapshots, or for one snapshot file.
 pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.single_file() {
+        refuse_large_foreign_file(path, "snapshot", |start| {
+            let mut reader = SnapshotReader::default();
+            reader.feed(start);
+            parse_snapshot_name(&file_name(path)).is_some() || reader.header().is_ok()
+        })?;
         return Ok(Report { sections: vec![describe_snapshot(&file_name(path), path)?] });
     }
     let mut sections = Vec::new();

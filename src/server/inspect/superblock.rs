@@ -3,7 +3,7 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{PathToInspect, file_name, read_file};
+use super::location::{PathToInspect, file_name, read_file, refuse_large_foreign_file};
 use super::report::{Report, ReportSection, Table};
 use crate::wal::{BLOCK, Superblock, SuperblockCopyState};
 
@@ -23,6 +23,7 @@ const COLUMNS: &[&str] = &[
 
 pub(super) fn build_report(location: &PathToInspect) -> Result<Report, Failure> {
     let path = location.file_or("superblock");
+    refuse_large_foreign_file(&path, "superblock", |_| false)?;
     let mut bytes = read_file(&path)?;
     let mut part = ReportSection::new(file_name(&path));
     part.add_field("bytes", bytes.len());

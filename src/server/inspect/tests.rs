@@ -465,3 +465,23 @@ fn the_map_is_shown_and_damage_to_it_is_named() {
     let failure = build_report("map", &location, &Filter::default()).expect_err("it has none");
     assert!(format!("{failure:?}").contains("for the first time"), "{failure:?}");
 }
+
+#[test]
+fn a_large_file_is_read_only_if_its_start_or_its_name_is_of_the_kind() {
+    let data_dir = TestDataDir::new();
+    let is_read = |kind, name, start: &[u8]| {
+        let path = data_dir.path(name);
+        fs::write(&path, start).unwrap();
+        fs::File::options().write(true).open(&path).unwrap().set_len(17 << 20).unwrap();
+        build_report(kind, &PathToInspect::open(&path).unwrap(), &Filter::default()).is_ok()
+    };
+    for kind in ["superblock", "map", "log", "snapshot"] {
+        assert!(!is_read(kind, "dump.rdb", b"REDIS0011"), "{kind}");
+    }
+    assert!(!is_read("log", "copy", &sample_snapshot()));
+    assert!(is_read("log", "copy", &sample_segment()));
+    assert!(is_read("log", "segment-7.log", b"damaged"));
+    assert!(is_read("snapshot", "copy", &sample_snapshot()));
+    assert!(is_read("snapshot", "1-7.snap", b"damaged"));
+    assert!(is_read("map", "copy", b"SUNSTMAP"));
+}

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -121,10 +121,14 @@ pub(super) fn read_error(path: &Path, cause: impl Display) -> Failure {
     Failure::usage(format!("cannot read {}: {cause}", path.display()))
 }
 
-/// Copies a pipe into a file that can be read twice.
+/// Copies a pipe into a file that can be read twice. Of other data than Redis', it copies only enough to refuse it.
 fn copy_to_temp_file(mut pipe: impl Read) -> io::Result<File> {
-    let mut file = tempfile::tempfile()?;
-    io::copy(&mut pipe, &mut file)?;
+    let (mut file, mut start) = (tempfile::tempfile()?, Vec::new());
+    pipe.by_ref().take(PEEK_BYTES).read_to_end(&mut start)?;
+    file.write_all(&start)?;
+    if matches!(start[..], [b'*' | b'#', ..]) || Reader::new(&start[..]).is_ok() {
+        io::copy(&mut pipe, &mut file)?;
+    }
     Ok(file)
 }
 

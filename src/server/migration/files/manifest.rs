@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use sunstar_cli::failure::Failure;
+use sunstar_cli::text_file;
 
 use super::input_file::read_error;
 
@@ -36,7 +37,7 @@ pub(super) fn find_manifest(path: &Path) -> Result<Option<PathBuf>, Failure> {
 
 /// Returns the base file, then the increments. Ignores history files, which predate the last rewrite.
 pub(super) fn listed_files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
-    let text = fs::read_to_string(manifest).map_err(|error| error.to_string())?;
+    let text = text_file::read(manifest).map_err(|error| error.to_string())?;
     let (mut bases, mut increments) = (Vec::new(), Vec::new());
     for part in parse_manifest_entries(&text) {
         match part {
