@@ -61,5 +61,7 @@ rules! {
         counts_subscribers_in_scripts,
         /// Whether the table of users always has the cluster's key, and nodes of a closed cluster prove a secret.
         proves_peers,
+        /// Whether an operation on whole sets walks its sources side by side, and is charged for that.
+        merges_sets,
     }
 }

@@ -21,6 +21,7 @@ mod repeats;
 mod restoring;
 mod scopes;
 mod scripts;
+mod set_operations;
 mod slot_locks;
 mod stage;
 mod states;

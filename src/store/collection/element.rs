@@ -50,6 +50,12 @@ impl<'a> Element<'a> {
         score::decode(self.value)
     }
 
+    /// Compares names. Those of one collection often share their length and beginning, so the last bytes spare most calls.
+    #[inline]
+    pub(super) fn has_name(&self, name: &[u8]) -> bool {
+        self.name.len() == name.len() && self.name.last() == name.last() && self.name == name
+    }
+
     pub(super) fn sort_key_by_score(&self) -> Key<'a> {
         (score::sort_key(self.score()), self.name)
     }

@@ -36,6 +36,9 @@ pub(super) const LOOKUP_CPU_COST: u64 = 50;
 /// The metered cost, in instructions, of adding or removing an item in one tree.
 const CHANGE_CPU_COST: u64 = 120;
 
+/// The metered cost, in instructions, of one item of a tree that is built in one piece.
+const BULK_LOAD_CPU_COST: u64 = 8;
+
 /// The base CPU costs charged for hashing an item, and for copying the tree nodes at both ends of a removed range.
 const ITEM_HASHING_CPU_COST: u64 = 4;
 const BULK_REMOVE_CPU_COST: u64 = 1_000;
@@ -97,6 +100,23 @@ impl LargeCollection {
         let (items, secondary_index, totals, partial_item, lazy_free_handle, undo_log) =
             Default::default();
         Self { kind, items, secondary_index, totals, partial_item, lazy_free_handle, undo_log }
+    }
+
+    /// Builds a set or sorted set from its items in the order of their keys, and a sorted set's again in that of their scores.
+    pub(super) fn from_sorted<'a>(
+        kind: Kind,
+        items: impl Iterator<Item = Item<'a>>,
+        by_score: impl Iterator<Item = Item<'a>>,
+    ) -> Self {
+        let charge = |item: &Item<'_>| meter::charge_bytes(BULK_LOAD_CPU_COST, 2 * item.size());
+        let mut large = Self::new(kind);
+        let totals = &mut large.totals;
+        large.items = Tree::from_sorted(items.inspect(charge).inspect(|&item| {
+            totals.hash = totals.hash.wrapping_add(item_hash(item));
+            totals.name_and_value_bytes += item.size();
+        }));
+        large.secondary_index = Tree::from_sorted(by_score.inspect(charge));
+        large
     }
 
     #[inline]

@@ -13,6 +13,7 @@ mod fields;
 mod footprint;
 mod int_set;
 mod large;
+mod members;
 mod packed;
 mod parts;
 mod rdb;
@@ -27,6 +28,7 @@ mod value;
 pub use self::deadline_order::HashField;
 pub use self::element::{Element, Kind};
 pub(crate) use self::large::{LargeCollection, LargeCollectionRef, UndoLog};
+pub use self::members::{Member, MemberFinder, Members};
 pub(crate) use self::parts::{
     PART_BYTES_MAX, encode_string_part, keyed_collection_hash, keyed_string_hash,
 };

@@ -12,7 +12,7 @@ pub(super) const EMPTY_COLLECTION: &[u8] = &[0; HEADER_BYTES];
 
 // The packed encoding's size limits are Redis' defaults, so that small collections order elements as in Redis.
 pub(super) const ELEMENTS_MAX: usize = 512;
-const SET_MEMBERS_MAX: usize = 128;
+pub(super) const SET_MEMBERS_MAX: usize = 128;
 pub(super) const STRING_BYTES_MAX: usize = 64;
 pub(super) const LIST_BYTES_MAX: usize = 8 << 10;
 

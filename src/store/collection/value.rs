@@ -194,7 +194,7 @@ impl<'a> Collection<'a> {
         self.charge_lookup_cost(name);
         match &self.storage {
             Storage::Packed(bytes) => {
-                packed::elements(self.kind, bytes).find(|it| it.name == name).map(|it| it.value)
+                packed::elements(self.kind, bytes).find(|it| it.has_name(name)).map(|it| it.value)
             }
             Storage::Large(large) => {
                 large.items.get(large::tree_key(self.kind, name)).map(|it| it.value)
@@ -283,7 +283,7 @@ impl Collection<'_> {
         let (kind, before, new) = (self.kind, self.len(), Element { name, value });
         self.is_changed = true;
         if let Storage::Packed(bytes) = &mut self.storage {
-            let old = packed::elements(kind, bytes).position(|it| it.name == name);
+            let old = packed::elements(kind, bytes).position(|it| it.has_name(name));
             if let Some(rank) = old {
                 if kind == Kind::Hash && value.len() <= packed::STRING_BYTES_MAX {
                     packed::replace_elements(kind, bytes, rank..rank + 1, Some(new));
@@ -321,7 +321,7 @@ impl Collection<'_> {
         let existed = match &mut self.storage {
             Storage::Packed(bytes) => {
                 meter::charge(ELEMENT_READ_CPU_COST + packed::element_count(bytes) as u64);
-                let rank = packed::elements(self.kind, bytes).position(|it| it.name == name);
+                let rank = packed::elements(self.kind, bytes).position(|it| it.has_name(name));
                 rank.inspect(|&rank| self.remove_range(rank..rank + 1)).is_some()
             }
             Storage::Large(large) => large.to_mut().remove(large::tree_key(self.kind, name)),

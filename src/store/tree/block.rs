@@ -216,6 +216,13 @@ impl SortedItemBlock {
 
 /// Operations that modify the contents.
 impl SortedItemBlock {
+    /// Whether inserts in any order could have put `len` items of `bytes` in all into one block, whatever their sort keys.
+    #[inline]
+    pub(super) const fn takes_inserts(len: usize, bytes: usize) -> bool {
+        let size = block_size_for(len, 8, bytes);
+        size <= INSERT_SHIFT_BYTES_MAX || len <= INSERT_SHIFT_ITEMS_MAX && size <= BLOCK_BYTES_MAX
+    }
+
     /// Builds a block from sorted items, which must fit in one.
     pub(super) fn from_items<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
         // Leave room for future sort keys, unless the wider key encoding would make the items overflow the block.

@@ -14,7 +14,7 @@ use crate::cache::prefetch_up_to;
 use crate::relocation::Relocation;
 
 /// The number of children at which a branch node is split.
-const FANOUT: usize = 32;
+pub(super) const FANOUT: usize = 32;
 
 const KEYS_PER_CACHE_LINE: usize = 8;
 
@@ -108,6 +108,19 @@ impl Node {
             start += count;
         }
         None
+    }
+}
+
+impl DetachedChild {
+    /// Wraps a branch, whose first child's separator also bounds the branch.
+    pub(super) fn from_branch(branch: Rc<Branch>) -> Self {
+        let separator =
+            Separator { sort_key: branch.sort_keys[0], name: branch.children[0].0.clone() };
+        Self {
+            separator,
+            item_count: branch.count_before(branch.len()),
+            node: Node::Branch(branch),
+        }
     }
 }
 
@@ -270,10 +283,7 @@ impl Branch {
         let right = Self::from_children(self.drain_from(FANOUT / 2));
         // Rebuild the left half, because allocators do not release memory when an allocation shrinks by half.
         *self = Self::from_children(self.drain_from(0));
-        let separator =
-            Separator { sort_key: right.sort_keys[0], name: right.children[0].0.clone() };
-        let item_count = right.count_before(right.len());
-        DetachedChild { separator, item_count, node: Node::Branch(Rc::new(right)) }
+        DetachedChild::from_branch(Rc::new(right))
     }
 
     /// Joins the child at `at` and the next one if both are sparse.

@@ -106,6 +106,35 @@ impl Tree {
         Some(leaf.item(at))
     }
 
+    /// Finds an item, going on from where `hint` has stopped. The keys that are given with one hint must ascend.
+    #[inline]
+    pub(crate) fn get_ascending<'a>(
+        &'a self,
+        hint: &mut SearchHint<'a>,
+        key: Key<'_>,
+    ) -> Option<Item<'a>> {
+        /// After so many items a search from the root is quicker.
+        const STEPS_MAX: usize = 8;
+        if let Some((leaf, at)) = &mut hint.0 {
+            for step in *at..leaf.len().min(*at + STEPS_MAX) {
+                let item = leaf.item(step);
+                if item.order > key.0 {
+                    *at = step;
+                    return None;
+                } else if item.key() == key {
+                    *at = step + 1;
+                    return Some(item);
+                } else if item.order == key.0 {
+                    break;
+                }
+            }
+        }
+        let leaf = self.leaf_for(key)?;
+        let found = leaf.search(key);
+        hint.0 = Some((leaf, found.map_or_else(|at| at, |at| at + 1)));
+        found.ok().map(|at| leaf.item(at))
+    }
+
     /// The leaf where `key` is or belongs, the rank of that leaf's first item, and the key's position in the leaf.
     #[inline]
     fn locate(&self, key: Key<'_>) -> Option<(&Leaf, usize, usize)> {

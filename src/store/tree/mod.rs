@@ -3,6 +3,7 @@
 mod block;
 mod branch;
 mod btree;
+mod bulk_load;
 mod item;
 mod lazy_free;
 mod leaf;

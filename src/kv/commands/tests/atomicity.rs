@@ -232,7 +232,7 @@ fn replicas_abort_a_transaction_at_the_same_instruction_count() {
     replica.machine.set_limits(SMALL_LIMITS);
     replica.machine.set_notification_classes(Some(u128::MAX));
     let (union, mut replies) = (call_of(["ZUNIONSTORE", "{t}all", "1", "{t}z"]), Vec::new());
-    for count in [1, 8, 12, 16, 100] {
+    for count in [1, 160, 165, 170, 400] {
         let exec = [vec![&b"EXEC"[..], b"0"], vec![&union[..]; count]].concat();
         replies.push(host.call(&exec));
         let used = sunstar_meter::used();

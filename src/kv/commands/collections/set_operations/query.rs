@@ -1,74 +1,48 @@
-//! Unions, intersections and differences of sets and sorted sets.
+//! The arguments of an operation on whole sets.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use sunstar_base::ReplayRules;
 use sunstar_commands::Id;
+use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::{self, Set, SortedSet};
-use sunstar_store::collection::{Collection, Element};
 
-use super::elements;
 use crate::calls::arguments::{ZERO_NUMKEYS_ERROR, abs_usize, arg_eq, parse_at_least, parse_int};
 use crate::calls::failure::{SYNTAX, owned_error, static_error};
-use crate::calls::memory::to_usize;
-use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
+use crate::calls::{Args, Keyspace, Outcome, float, work};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SetOperator {
+pub(super) enum SetOperator {
     Union,
     Intersection,
     Difference,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum OutputMode {
+pub(super) enum OutputMode {
     Members,
     Stored,
     Count,
 }
 
-struct WeightedSet<'a> {
+pub(super) struct WeightedSet<'a> {
     /// The members of one input set. Shared if its key is named twice, to avoid unpacking an integer set again.
-    members: Rc<Collection<'a>>,
-    weight: f64,
+    pub(super) members: Rc<Collection<'a>>,
+    pub(super) weight: f64,
 }
 
-struct SetOperation<'a> {
-    collection_kind: Kind,
-    operator: SetOperator,
-    output: OutputMode,
-    sources: Vec<WeightedSet<'a>>,
-    aggregate: fn(f64, f64) -> f64,
+pub(super) struct SetOperation<'a> {
+    pub(super) collection_kind: Kind,
+    pub(super) operator: SetOperator,
+    pub(super) output: OutputMode,
+    pub(super) sources: Vec<WeightedSet<'a>>,
+    pub(super) aggregate: fn(f64, f64) -> f64,
     /// `AGGREGATE COUNT`: every score counts as 1, like that of a member of a set.
-    ignores_scores: bool,
-    with_scores: bool,
+    pub(super) ignores_scores: bool,
+    pub(super) with_scores: bool,
     /// The `LIMIT` at which counting stops, or 0 for none.
-    limit: usize,
-}
-
-/// Handles `SUNION`, `SINTER`, `SDIFF`, their `STORE` and `CARD` forms, and the same for sorted sets.
-pub(super) fn evaluate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let query = SetOperation::parse(space, args)?;
-    let mut result = Collection::new(query.collection_kind);
-    let count = match query.operator {
-        SetOperator::Union => query.union(space, &mut result)?,
-        _ => query.intersect_or_diff(space, &mut result)?,
-    };
-    if query.output == OutputMode::Members {
-        let result_cost = to_usize(result.memory_cost().bytes_for(space.rules()));
-        space.check_working_memory(result_cost + result.data_bytes())?;
-    }
-    match (query.output, query.collection_kind) {
-        (OutputMode::Members, Set) => return elements::reply_members(&result, reply),
-        (OutputMode::Members, kind) => {
-            return elements::reply_elements(reply, kind, query.with_scores, count, result.iter());
-        }
-        (OutputMode::Stored, _) => space.store_collection(args[1], result),
-        (OutputMode::Count, _) => {}
-    }
-    reply.integer_usize(count);
-    Ok(())
+    pub(super) limit: usize,
 }
 
 impl<'a> SetOperation<'a> {
@@ -95,7 +69,7 @@ impl<'a> SetOperation<'a> {
         }
     }
 
-    fn parse(space: &'a Keyspace<'_>, args: Args<'_>) -> Outcome<Self> {
+    pub(super) fn parse(space: &'a Keyspace<'_>, args: Args<'_>) -> Outcome<Self> {
         let mut query = Self::for_command(args.id());
         let mut words = &args[1 + usize::from(query.output == OutputMode::Stored)..];
         let count = query.parse_numkeys(args.command.name, &mut words)?;
@@ -172,72 +146,23 @@ impl<'a> SetOperation<'a> {
         Ok(())
     }
 
-    fn union(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Outcome<usize> {
-        work::check_work_limits(self.sources.iter().map(|source| source.members.len()).sum())?;
-        work::check_byte_limit(
-            self.sources.iter().map(|source| source.members.data_bytes()).sum(),
-        )?;
-        for source in &self.sources {
-            for member in source.members.iter() {
-                let weighted = nan_to_zero(self.weighted_score(source, member));
-                let score =
-                    result.score(member.name).map_or(weighted, |it| (self.aggregate)(it, weighted));
-                insert_member(result, member.name, score);
-                space.check_result_limits(result)?;
+    /// Fails if a union's sources, or the first source of another operation, are too large for one command.
+    pub(super) fn check_work_limits(&self) -> Outcome {
+        let sources = self.sources.iter().map(|source| &source.members);
+        match (self.operator, &self.sources[0].members) {
+            (SetOperator::Union, _) => {
+                work::check_work_limits(sources.clone().map(|it| it.len()).sum())?;
+                work::check_byte_limit(sources.map(|it| it.data_bytes()).sum())
             }
+            (_, first) if self.limit == 0 => work::check_work_for_elements(first, first.len()),
+            _ => Ok(()),
         }
-        Ok(result.len())
     }
 
-    /// Finds the members of the first source that are in all of the others, or in none.
-    fn intersect_or_diff(
-        &self,
-        space: &Keyspace<'_>,
-        result: &mut Collection<'_>,
-    ) -> Outcome<usize> {
-        let (first, others) = self.sources.split_first().expect("there is at least one key");
-        if self.limit == 0 {
-            work::check_work_for_elements(&first.members, first.members.len())?;
-        }
-        let (mut count, mut lookups) = (0, 0);
-        for member @ Element { name, .. } in first.members.iter() {
-            lookups += 1;
-            let first_score = nan_to_zero(self.weighted_score(first, member));
-            let score = others.iter().try_fold(first_score, |score, other| {
-                lookups += 1;
-                // The error can be dropped: if the work budget is spent, the check after the fold fails too.
-                work::check_work_limits(0).ok()?;
-                let element = other.members.get(name).map(|value| Element { name, value });
-                let found = element.map(|it| self.weighted_score(other, it));
-                match self.operator {
-                    SetOperator::Difference => found.is_none().then_some(score),
-                    _ => found.map(|found| (self.aggregate)(score, found)),
-                }
-            });
-            // Count four lookups as one element against the work limits, since a lookup is cheaper than an insertion.
-            work::check_work_limits(lookups / 4)?;
-            let Some(score) = score else { continue };
-            count += 1;
-            if self.output != OutputMode::Count {
-                insert_member(result, name, score);
-                space.check_result_limits(result)?;
-            } else if count == self.limit {
-                break;
-            }
-        }
-        Ok(count)
-    }
-
-    fn weighted_score(&self, source: &WeightedSet<'_>, member: Element<'_>) -> f64 {
+    /// Returns what a member with `score` in `source` adds to its score in the result.
+    pub(super) fn weighted_score(&self, source: &WeightedSet<'_>, score: f64) -> f64 {
         let has_score = source.members.kind() != Set && !self.ignores_scores;
-        if has_score { source.weight * member.score() } else { source.weight }
-    }
-}
-
-fn insert_member(result: &mut Collection<'_>, member: &[u8], score: f64) {
-    match result.kind() {
-        Set => _ = result.add(member),
-        _ => result.set_score(member, score),
+        if has_score { source.weight * score } else { source.weight }
     }
 }
 
@@ -245,6 +170,6 @@ fn add_scores(one: f64, other: f64) -> f64 {
     nan_to_zero(one + other)
 }
 
-const fn nan_to_zero(score: f64) -> f64 {
+pub(super) const fn nan_to_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
