@@ -4,6 +4,13 @@ mod grisu;
 
 /// Reads a number in C's notation, without spaces around it. NaN is refused.
 pub fn parse(text: &[u8]) -> Option<f64> {
+    if let Some(whole) = crate::decimal::read(text) {
+        #[expect(
+            clippy::cast_precision_loss,
+            reason = "rounds to the nearest double, as parsing does"
+        )]
+        return Some(whole as f64);
+    }
     let text = str::from_utf8(text).ok()?;
     text.parse().ok().or_else(|| parse_hexadecimal(text)).filter(|number| !number.is_nan())
 }
@@ -22,15 +29,26 @@ fn parse_hexadecimal(text: &str) -> Option<f64> {
     Some(if text.starts_with('-') { -number } else { number })
 }
 
+/// Returns the integer whose text is that of `number`, if there is one.
+#[inline]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_precision_loss,
+    reason = "the way back shows any loss"
+)]
+pub fn as_whole(number: f64) -> Option<i64> {
+    let whole = number as i64;
+    ((whole as f64).to_bits() == number.to_bits() && whole.unsigned_abs() <= 1 << 62)
+        .then_some(whole)
+}
+
 /// Formats `number` with the same digits and notation as Redis. The text parses back exactly.
 pub fn text(number: f64) -> String {
-    const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
     if number == 0.0 || !number.is_finite() {
         return number.to_string();
     }
-    if number.fract() == 0.0 && number.abs() <= INTEGER_MAX {
-        #[expect(clippy::cast_possible_truncation, reason = "a whole number within range")]
-        return (number as i64).to_string();
+    if let Some(whole) = as_whole(number) {
+        return whole.to_string();
     }
     let (digits, last_place) = grisu::decimal_digits(number.abs());
     let (digits, last_place) = (digits.to_string(), last_place as isize);

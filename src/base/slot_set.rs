@@ -45,6 +45,19 @@ impl SlotSet {
         self.words[slot.position() / 64] >> (slot.position() % 64) & 1 == 1
     }
 
+    /// Returns the number of the first slot from `from` on that is not in the set, or `SLOT_COUNT`.
+    pub fn end_of_run(&self, from: Slot) -> u16 {
+        let mut end = from.number();
+        while let Some(word) = self.words.get(usize::from(end / 64)) {
+            let length = (word >> (end % 64)).trailing_ones();
+            end += u16::try_from(length).expect("at most 64");
+            if length == 0 || !end.is_multiple_of(64) {
+                break;
+            }
+        }
+        end
+    }
+
     /// How many slots belong to the set.
     pub fn len(&self) -> u32 {
         self.words.iter().map(|word| word.count_ones()).sum()
@@ -105,6 +118,18 @@ mod tests {
 
     fn slot_from_number(number: u16) -> Slot {
         Slot::new(number).expect("in range")
+    }
+
+    #[test]
+    fn a_run_ends_at_the_first_absent_slot() {
+        let mut set = SlotSet::full();
+        assert_eq!(set.end_of_run(slot_from_number(5)), SLOT_COUNT);
+        for number in [0, 63, 128, 200, 201] {
+            set.remove(slot_from_number(number));
+        }
+        let ends =
+            [0, 1, 63, 64, 127, 129, 201, 202].map(|it| set.end_of_run(slot_from_number(it)));
+        assert_eq!(ends, [0, 63, 63, 128, 128, 200, 201, SLOT_COUNT]);
     }
 
     #[test]

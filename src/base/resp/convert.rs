@@ -17,7 +17,13 @@ pub fn convert(reply: &[u8], protocol: Protocol, out: &mut Vec<u8>) -> Result<()
         out.extend_from_slice(reply);
         return Ok(());
     }
+    let mut reader = Reader::new(reply);
+    if reader.maybe_skip_short_bulk() && reader.position() == reply.len() {
+        out.extend_from_slice(reply);
+        return Ok(());
+    }
     let before = out.len();
+    out.reserve(reply.len());
     let (reader, writer) = (Reader::new(reply), Writer::new(out, protocol));
     let done = Converter { reply, reader, writer, consumed_bytes: 0 }.convert_reply();
     if done.is_err() {
@@ -51,6 +57,9 @@ impl<'a> Converter<'a> {
         }
         let is_resp2 = self.writer.protocol() == Protocol::Resp2;
         for _ in 0..count {
+            if self.reader.maybe_skip_short_bulk() {
+                continue;
+            }
             let start = self.reader.position();
             match self.reader.token()? {
                 Token::Simple(_) | Token::Error(_) | Token::Integer(_) | Token::Bulk(_) => {}
@@ -91,7 +100,7 @@ impl<'a> Converter<'a> {
     /// Converts a two-element array, omitting its header if `is_flat`.
     fn convert_pair(&mut self, is_flat: bool, depth: usize) -> Result<(), ReadError> {
         let start = self.reader.position();
-        if self.reader.token()? != Token::Array(2) {
+        if !self.reader.maybe_skip(b"*2\r\n") && self.reader.token()? != Token::Array(2) {
             return Err(ReadError::Malformed(start));
         }
         if is_flat {

@@ -157,6 +157,32 @@ impl<'a> Reader<'a> {
         Ok(token)
     }
 
+    /// Skips the next token if it is a bulk string of less than 100 bytes, as most are. Returns whether it did.
+    #[inline]
+    pub(super) fn maybe_skip_short_bulk(&mut self) -> bool {
+        let digit = |byte: u8| usize::from(byte.wrapping_sub(b'0'));
+        let (head, length, rest) = match self.bytes[self.position..] {
+            [b'$', ones @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => (4, digit(ones), rest),
+            [b'$', tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => {
+                (5, 10 * digit(tens) + digit(ones), rest)
+            }
+            _ => return false,
+        };
+        let is_whole = matches!(rest.get(length..), Some([b'\r', b'\n', ..]));
+        if is_whole {
+            self.position += head + length + 2;
+        }
+        is_whole
+    }
+
+    /// Skips `token` if it comes next, and returns whether it did.
+    #[inline]
+    pub(super) fn maybe_skip(&mut self, token: &[u8]) -> bool {
+        let is_next = self.bytes[self.position..].starts_with(token);
+        self.position += if is_next { token.len() } else { 0 };
+        is_next
+    }
+
     /// Skips the next value, including nested values, and returns its bytes.
     ///
     /// # Errors

@@ -82,6 +82,8 @@ impl<'a> Writer<'a> {
     /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
+        // Room for the last two bytes must not be what doubles a long buffer.
+        self.out.reserve(bytes.len() + 16);
         self.write_length_line(b'$', bytes.len());
         self.out.extend_from_slice(bytes);
         self.end_line();
@@ -113,6 +115,15 @@ impl<'a> Writer<'a> {
         match self.protocol {
             Protocol::Resp2 => self.text(text),
             Protocol::Resp3 => self.write_line(b',', text.as_bytes()),
+        }
+    }
+
+    /// Writes a double that is a whole number. RESP2 uses a bulk string.
+    #[inline]
+    pub fn whole_double(&mut self, number: i64) {
+        match self.protocol {
+            Protocol::Resp2 => self.bulk(Decimal::new(number).as_slice()),
+            Protocol::Resp3 => self.write_number_line(b',', number),
         }
     }
 
@@ -232,6 +243,15 @@ impl<'a> Writer<'a> {
     fn write_number_line(&mut self, kind: u8, number: i64) {
         match u8::try_from(number) {
             Ok(digit @ ..10) => self.out.extend_from_slice(&[kind, b'0' + digit, b'\r', b'\n']),
+            Ok(number @ ..100) => {
+                self.out.extend_from_slice(&[
+                    kind,
+                    b'0' + number / 10,
+                    b'0' + number % 10,
+                    b'\r',
+                    b'\n',
+                ]);
+            }
             _ => self.write_line(kind, Decimal::new(number).as_slice()),
         }
     }

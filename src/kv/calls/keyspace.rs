@@ -359,6 +359,22 @@ impl<'a> Keyspace<'a> {
         prefetch_keys(self.tables(), &located[..count], access);
     }
 
+    /// Counts the `keys` for which `visit` holds, and prefetches them on the way.
+    pub(crate) fn count_keys(
+        &mut self,
+        keys: &[&[u8]],
+        mut visit: impl FnMut(&mut Self, &[u8]) -> bool,
+    ) -> usize {
+        let mut count = 0;
+        for batch in keys.chunks(PREFETCH_BATCH) {
+            if batch.len() > 1 {
+                self.prefetch(batch.iter().copied());
+            }
+            count += batch.iter().filter(|key| visit(self, key)).count();
+        }
+        count
+    }
+
     #[inline]
     fn slot_and_name<'k>(&self, key: &'k [u8]) -> (Slot, Name<'k>) {
         (self.slot_of(key), Name { database: self.scope.database, ..Name::of_user_key(key) })

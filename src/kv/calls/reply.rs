@@ -326,7 +326,10 @@ impl Reply {
 
     pub(crate) fn double(&mut self, number: f64) {
         meter::charge(40);
-        self.writer().double(&float::text(number));
+        match sunstar_base::float::as_whole(number) {
+            Some(whole) => self.writer().whole_double(whole),
+            None => self.writer().double(&float::text(number)),
+        }
     }
 
     pub(crate) fn maybe_double(&mut self, number: Option<f64>) {

@@ -25,8 +25,13 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     // A script may get data among its keys. Its commands check the length of those that they use.
     let takes_data =
         command.has(Flags::NO_MANDATORY_KEYS) && space.rules().takes_long_script_keys();
-    let check = |key| if takes_data { space.check_key_slot(key) } else { space.check_key(key) };
-    if let Err(failure) = args.keys().try_for_each(check) {
+    let check =
+        |key: &[u8]| if takes_data { space.check_key_slot(key) } else { space.check_key(key) };
+    let checked = match command.single_key_position().and_then(|at| args.get(at)) {
+        Some(key) if !command.has(Flags::NO_MANDATORY_KEYS) => check(key),
+        _ => args.keys().try_for_each(check),
+    };
+    if let Err(failure) = checked {
         return match args.id() {
             _ if space.cross_slot_requests.is_none() => Err(failure),
             Id::CALL_RUN | Id::CALL_RUN_RO => handler(space, args, reply),

@@ -19,6 +19,7 @@ mod randomness;
 mod recorded;
 mod repeats;
 mod restoring;
+mod runs;
 mod scopes;
 mod scripts;
 mod set_operations;

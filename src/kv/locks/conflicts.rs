@@ -1,6 +1,6 @@
 //! Lock conflict checks for commands and transactions.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use sunstar_base::Slot;
 use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
@@ -121,8 +121,20 @@ fn is_locked(tables: &SlotTables, at: Location, key: &[u8], mode: LockMode) -> b
     LockRequester::default().conflicting_lock(tables, required).is_some()
 }
 
+/// Returns the numbers of the consecutive slots from `first` that this group serves and that have no prepared writes.
+pub(crate) fn readable_run(tables: &SlotTables, first: Slot) -> Range<u16> {
+    let run = tables.owned_and_unlocked_run(first);
+    if !tables.has_locks() {
+        return run;
+    }
+    let locked =
+        tables.slots_with_locks().chain([first]).filter(|slot| run.contains(&slot.number()));
+    let end = locked.filter(|&slot| has_prepared_writes(tables, slot)).min();
+    run.start..end.map_or(run.end, Slot::number)
+}
+
 /// Returns whether a transaction, or a waiter that has yet to renew, may be about to create or remove a key of the slot.
-pub(crate) fn has_prepared_writes(tables: &SlotTables, slot: Slot) -> bool {
+fn has_prepared_writes(tables: &SlotTables, slot: Slot) -> bool {
     let all = KeyLock::of_whole_slot(slot, LockMode::Shared);
     let may_write = |lock: &Lock| match lock.kind {
         LockKind::Reserved => awaits_renewal(tables, lock.age_order),

@@ -50,6 +50,9 @@ use crate::state::{State, transactions};
 /// themselves remove further expired keys.
 const EXPIRED_KEYS_PER_ENTRY: usize = 512;
 
+/// The largest buffer that is kept between reads. Its memory goes uncounted.
+const SPARE_REPLY_BYTES_MAX: usize = 32 << 10;
+
 /// The number of low bits in a session ID that tell apart the sessions opened by the same log entry.
 const SESSION_ID_COUNTER_BITS: u32 = 16;
 
@@ -448,6 +451,15 @@ impl Machine {
         let log_position = LogPosition { index: self.applied.index, within_entry: 0 };
         let origin = GroupLogPosition { group: self.group, log_position };
         entry::execute_read(self.state(), slot, owner, call, origin, &self.limits)
+    }
+
+    /// Takes back a reply of [`Self::execute_read`], so that the next needs no allocation.
+    #[doc(hidden)]
+    #[inline]
+    pub fn recycle_reply(&self, reply: Vec<u8>) {
+        if reply.capacity() <= SPARE_REPLY_BYTES_MAX {
+            self.state().spare_reply.set(reply);
+        }
     }
 
     /// Encodes the locks that a client must wait for after [`Self::read_keys`] found `key` locked.

@@ -2,6 +2,7 @@
 //! formats of the records that both commands and the machine read.
 
 pub(crate) mod applied;
+mod estimates;
 pub(crate) mod long_replies;
 pub(crate) mod metadata;
 pub(crate) mod presence;
@@ -20,6 +21,7 @@ use std::collections::BTreeSet;
 use sunstar_base::SlotSet;
 use sunstar_store::slots::{LogEntryContext, Ownership, Savepoint, SlotTables};
 
+use self::estimates::Estimates;
 use self::long_replies::LongReplies;
 use self::presence::Presence;
 use self::removals::PendingRemovals;
@@ -52,6 +54,9 @@ pub(crate) struct State {
     pub(crate) over_limit_scripts: Vec<u64>,
     /// The count of random numbers drawn by reads, so that two reads at the same log index differ.
     pub(crate) random_numbers_drawn: Cell<u64>,
+    pub(crate) estimates: Estimates,
+    /// The buffer of an earlier read's reply, for the next one.
+    pub(crate) spare_reply: Cell<Vec<u8>>,
     pub(crate) read_memory_budget: MemoryBudget,
     /// The number of groups on this node whose reads may hold decoded stream entries, and so share `read_memory_budget`.
     pub(crate) groups_sharing_read_memory: usize,
@@ -97,6 +102,8 @@ impl State {
             multi_slot_call_count: Cell::default(),
             wakeups: Vec::new(),
             presence: Presence::default(),
+            estimates: Estimates::default(),
+            spare_reply: Cell::default(),
             paused_wait_queues: BTreeSet::new(),
             over_limit_scripts: Vec::new(),
             random_numbers_drawn: Cell::default(),

@@ -192,7 +192,7 @@ struct Scan {
 }
 
 impl MultiStepJob for Scan {
-    fn take(&mut self, _: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let page = ScanPage::read(&outcome?)?;
         let is_over_budget =
             steps.free_memory_bytes == 0 && self.keys.len() > LOW_MEMORY_KEYS_BYTES_MAX;
@@ -208,7 +208,10 @@ impl MultiStepJob for Scan {
         let tag = cursor_tag(&self.slots).cast_signed();
         self.cursor =
             next.map_or(0, |next| tag ^ (cursor << CURSOR_SLOT_BITS | i64::from(next.number())));
-        let needs_more = |wanted| self.key_count < wanted && self.call_count < SCAN_CALLS_MAX;
+        // `COUNT` bounds the work, as in Redis. So a `SCAN` goes on only if the group has run out of slots, not if its page is full.
+        let range_end = steps.next_range_start(step.slot).map_or(SLOT_COUNT, Slot::number);
+        let may_go_on = page.next_slot >= range_end && self.call_count < SCAN_CALLS_MAX;
+        let needs_more = |wanted| may_go_on && self.key_count < wanted;
         if self.count_hint.is_none_or(needs_more) {
             steps.scan_keys_from(&self.slots, page.next_slot, cursor, &self.options);
         }
@@ -262,8 +265,10 @@ pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Ar
     let job = SlotRangeReadAhead::new(search, ReadAheadWindow::Growing);
     gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
         // Wrap around to slot 0 if this node serves no slot at or after `start_slot`.
-        let from = first_slot_from(&slots, start_slot).map_or(0, Slot::number);
-        steps.count_keys_from(&slots, from, 1);
+        if let Some(slot) = first_slot_from(&slots, start_slot).or(first_slot_from(&slots, 0)) {
+            let step = StepId { slot, tag: NO_READ_AHEAD_TAG };
+            steps.queue_read(step, ["RANDOMSLOT", &random_seed.to_string(), "ONWARD"]);
+        }
     })
 }
 

@@ -36,6 +36,7 @@ impl Gateway {
                 self.cx.calls.client.refresh_map();
             }
             self.cx.is_single_group = self.cx.topology.is_single_group();
+            self.cx.range_starts = self.cx.topology.range_starts();
             self.pubsub.release_shard_channels(&mut self.cx);
         }
         let view = &self.cx.topology;

@@ -161,6 +161,11 @@ impl TopologyView {
         self.map.ranges().len() == 1
     }
 
+    /// The slots whose owner differs from that of the slot before, ascending.
+    pub(crate) fn range_starts(&self) -> Vec<Slot> {
+        self.map.ranges()[1..].iter().filter_map(|&(first, ..)| Slot::new(first)).collect()
+    }
+
     /// The leader of `group`, if one is known and is up.
     pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
         self.leaders.get(&group).copied().filter(|&leader| self.is_up(leader))

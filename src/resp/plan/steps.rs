@@ -26,6 +26,8 @@ pub(crate) struct StepId {
 #[derive(Debug)]
 pub(crate) struct Steps<'a> {
     pub(crate) topology: &'a TopologyView,
+    /// The slots at which the map's owner changes, ascending.
+    pub(crate) range_starts: &'a [Slot],
     pub(crate) group_outages: &'a Outages,
     pub(crate) now: Time,
     pub(crate) wall_time: WallTime,
@@ -159,9 +161,7 @@ impl Steps<'_> {
 
     /// Skips the consecutive slots in `slot`'s group, and returns the next slot that this node serves to the client.
     pub(crate) fn next_range_start(&self, slot: Slot) -> Option<Slot> {
-        let group = self.topology.group_of(slot);
-        let mut later = (slot.number()..).map_while(Slot::new);
-        let next = later.find(|&it| self.topology.group_of(it) != group)?;
+        let next = self.range_starts.get(self.range_starts.partition_point(|&it| it <= slot))?;
         self.first_served_slot(next.number())
     }
 

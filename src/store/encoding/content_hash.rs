@@ -64,12 +64,17 @@ pub(crate) fn of_value_suffix(key: u64, value: &[u8], position: usize) -> u64 {
     let (words, tail) = value[first * 8..].as_chunks();
     let mut salt = key.wrapping_add((first as u64).wrapping_mul(POSITION_STEP));
     let mut sum = fold_mul(key ^ FINISH_MIX, value.len() as u64 ^ LENGTH_MIX);
-    for &word in words {
-        sum = sum.wrapping_add(fold_mul(salt ^ u64::from_le_bytes(word), WORD_MIX));
+    let mut add = |word: &[u8; 8]| {
+        sum = sum.wrapping_add(fold_mul(salt ^ u64::from_le_bytes(*word), WORD_MIX));
         salt = salt.wrapping_add(POSITION_STEP);
         // Vectors cannot multiply like this, so a vectorised loop would move every word there and back.
         std::hint::black_box(());
+    };
+    let (fours, rest) = words.as_chunks::<4>();
+    for four in fours {
+        four.iter().for_each(&mut add);
     }
+    rest.iter().for_each(add);
     if !tail.is_empty() {
         sum = sum.wrapping_add(fold_mul(salt ^ load_partial_word(tail), WORD_MIX));
     }

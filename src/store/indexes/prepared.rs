@@ -104,6 +104,15 @@ impl PreparedTxnIndex {
             || self.overlapping_range(slot..=slot).is_some()
     }
 
+    /// Returns the first slot at or after `from` for which [`Self::is_slot_prepared`] holds.
+    pub(crate) fn first_prepared_slot_from(&self, from: Slot) -> Option<Slot> {
+        if self.is_slot_prepared(from) {
+            return Some(from);
+        }
+        let &(tag, slot, _) = self.records.range((HOLD_RECORD_NAME, from, 0)..).next()?;
+        (tag == HOLD_RECORD_NAME).then_some(slot)
+    }
+
     pub(crate) fn overlapping_range(
         &self,
         slots: RangeInclusive<Slot>,

@@ -449,8 +449,8 @@ impl KeyCursor<'_> {
         self.notify_change(false);
         if !self.name.is_internal {
             let slot_index = self.slot.position() % PAGE_SLOTS;
-            self.tables.page_mut(self.slot).last_key_removal_versions[slot_index] =
-                self.tables.log_context.key_version;
+            let version = self.tables.log_context.key_version;
+            self.tables.page_mut(self.slot).record_key_removal(slot_index, version);
         }
         self.tables.entry_count -= 1;
         self.tables.internal_count -= u64::from(records);

@@ -50,9 +50,14 @@ impl SlotTables {
 
     /// Returns the number of keys of `database` in `slot`, including expired keys that are not yet removed.
     pub fn key_count_in(&self, slot: Slot, database: u8) -> u64 {
+        self.stored_key_count(slot, self.database_map(slot).stored_number(database))
+    }
+
+    /// Returns the number of keys that `slot` stores under a database number, whatever `SWAPDB` has made of it.
+    pub(super) fn stored_key_count(&self, slot: Slot, stored: u8) -> u64 {
         let Some(table) = self.table(slot) else { return 0 };
         let sizes = self.database_stats.sizes_by_slot.get(&slot).map_or(&[][..], |sizes| sizes);
-        match usize::from(self.database_map(slot).stored_number(database)) {
+        match usize::from(stored) {
             0 => table.len() as u64 - u64::from(table.totals().internal_count) - sum_sizes(sizes).0,
             stored => sizes.get(stored).map_or(0, |size| size.0),
         }

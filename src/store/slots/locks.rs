@@ -46,6 +46,11 @@ impl SlotTables {
         self.locks.all().filter(|lock| self.is_lock_active(lock.stored_in_slot, lock.expiry))
     }
 
+    /// Returns, with repeats, the slots that locks name or are stored in. A lock on all slots names none.
+    pub fn slots_with_locks(&self) -> impl Iterator<Item = Slot> {
+        self.locks.all().flat_map(|lock| lock.other_slots().chain([lock.stored_in_slot]))
+    }
+
     /// Returns all lock queue entries, including those of slots that are migrating away.
     pub fn lock_waiters(&self) -> impl Iterator<Item = &Lock> {
         self.locks.all().filter(|lock| !lock.kind.is_granted())

@@ -25,6 +25,7 @@ mod protected_keys;
 mod reclaimer;
 mod relocating;
 mod retained_memory;
+mod runs;
 mod slot_locks;
 mod tables;
 mod undo;

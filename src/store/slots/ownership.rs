@@ -145,10 +145,8 @@ impl Ownership {
 
     /// Returns the first and last slot of the first contiguous served range at or after `from`.
     pub fn next_served_range(&self, from: Slot) -> Option<(Slot, Slot)> {
-        let slots = |from: Slot| (from.number()..).map_while(Slot::new);
-        let first = slots(from).find(|&slot| self.serves(slot))?;
-        let last = slots(first).take_while(|&slot| self.serves(slot)).last()?;
-        Some((first, last))
+        let first = (from.number()..).map_while(Slot::new).find(|&slot| self.serves(slot))?;
+        Some((first, Slot::new(self.served_slots.end_of_run(first) - 1)?))
     }
 
     /// The slots at or after `from` that are frozen or arriving, ascending.

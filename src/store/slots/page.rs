@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use sunstar_base::SLOT_COUNT;
+use sunstar_base::limits::DATABASES;
 
 use crate::collection::ValueDiffCursor;
 use crate::table::{Entry, Table};
@@ -22,11 +23,27 @@ pub struct SlotPage {
     pub(super) tables: [Option<Table>; PAGE_SLOTS],
     /// For each slot, the version of the last log entry that removed one of its keys. Not replicated.
     pub(super) last_key_removal_versions: [u64; PAGE_SLOTS],
+    /// The wrapping sum of `last_key_removal_versions`.
+    pub(super) removal_version_sum: u64,
+    /// The number of keys in `tables`, by stored database number.
+    pub(super) key_counts: [u64; DATABASES as usize],
 }
 
 impl SlotPage {
-    pub(super) const EMPTY: Self =
-        Self { tables: [const { None }; PAGE_SLOTS], last_key_removal_versions: [0; PAGE_SLOTS] };
+    pub(super) const EMPTY: Self = Self {
+        tables: [const { None }; PAGE_SLOTS],
+        last_key_removal_versions: [0; PAGE_SLOTS],
+        removal_version_sum: 0,
+        key_counts: [0; _],
+    };
+
+    /// Records that the log entry with `version` has removed a key of this page's `index`th slot.
+    #[inline]
+    pub(super) const fn record_key_removal(&mut self, index: usize, version: u64) {
+        let before = std::mem::replace(&mut self.last_key_removal_versions[index], version);
+        self.removal_version_sum =
+            self.removal_version_sum.wrapping_sub(before).wrapping_add(version);
+    }
 
     /// Returns the entry at `position` in the table of this page's `index`th slot.
     #[inline]

@@ -308,7 +308,7 @@ impl SlotTables {
         self.last_bulk_removal_version = self.log_context.key_version;
     }
 
-    /// Updates the database, lock and feed indexes for an entry's `[old, new]` deadlines. `None` means absent.
+    /// Updates the counts of keys, and the lock and feed indexes, for an entry's `[old, new]` deadlines. `None` means absent.
     #[inline]
     pub(super) fn reindex(&mut self, slot: Slot, name: Name<'_>, change: [Option<Deadlines>; 2]) {
         let expiries = change.map(|it| it.map(|it| it.expiry));
@@ -318,6 +318,11 @@ impl SlotTables {
             self.locks.update(slot, name, expiries[1]);
             self.slot_locks.update(slot, name, expiries[1]);
             self.feeds.update(slot, name, expiries[1].is_some());
+        } else if let [old, new] = change.map(|it| u64::from(it.is_some()))
+            && old != new
+        {
+            let count = &mut self.page_mut(slot).key_counts[usize::from(name.database)];
+            *count = *count + new - old;
         }
     }
 
@@ -515,6 +520,7 @@ impl SlotTables {
         {
             changes.invalidate_all();
         }
+        self.adjust_page_counts(slot, u64::strict_sub);
         let table = self.optional_table_mut(slot).take().expect("looked at above");
         let sums @ TableTotals {
             memory_bytes,

@@ -130,6 +130,7 @@ impl SlotTables {
                 self.slot_locks.undo_clear(slot, &table);
                 self.feeds.undo_clear(slot, &table);
                 *self.optional_table_mut(slot) = Some(table);
+                self.adjust_page_counts(slot, u64::strict_add);
             }
             UndoOp::Inserted => {
                 let entry = self.table_mut(slot).remove(position);

@@ -20,8 +20,8 @@ use crate::calls::call::Call;
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::GroupLogPosition;
 use crate::calls::{Keyspace, Outcome, Reply};
-use crate::commands::keyspace::slots::{key_count, served_slots_from};
-use crate::locks::conflicts::is_unlocked;
+use crate::commands::keyspace::slots::key_count_in_run;
+use crate::locks::conflicts::{is_unlocked, readable_run};
 use crate::state::State;
 use crate::state::applied::index_of_version;
 
@@ -90,15 +90,12 @@ fn validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> V
 /// Returns a checksum that changes whenever a key is added to or removed from the slots that `COUNTSLOTS` counts. It is
 /// a sum, so it does not depend on how locks split the slots among calls.
 fn key_set_checksum(space: &Keyspace<'_>, seed: u64) -> u64 {
-    let stamp_of = |slot: Slot| {
-        let (removal, keys) =
-            (space.tables().last_key_removal_version(slot), key_count(space, slot) as u64);
-        if (removal, keys) == (0, 0) {
-            return seed;
-        }
-        content_hash::of_words(seed, &[slot.number().into(), removal, keys])
-    };
-    served_slots_from(space.tables(), space.slot).map(stamp_of).fold(0, u64::wrapping_add)
+    /// An odd number that keeps later removals from making up for fewer keys.
+    const REMOVAL_WEIGHT: u64 = 0x9e37_79b9_7f4a_7c15;
+    let run = readable_run(space.tables(), space.slot);
+    let removals = space.tables().removal_version_sum(run.clone()).wrapping_mul(REMOVAL_WEIGHT);
+    let of_slots = seed.wrapping_mul(run.len() as u64).wrapping_add(removals);
+    of_slots.wrapping_add(key_count_in_run(space, run) as u64)
 }
 
 /// Runs a read and also returns the log index of its keys' last change. A pipeline's reads are mutually consistent if

@@ -108,7 +108,7 @@ fn answer_read(
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
     let mut space = Keyspace::for_read(state, run_command, slot, origin, limits);
-    let mut reply = begin_reply(&mut space, owner, Vec::with_capacity(64));
+    let mut reply = begin_reply(&mut space, owner, state.spare_reply.take());
     let mut arguments = Arguments::new();
     let Some(mut args) = arguments.parse(call) else {
         return finish_reply(&space, Err(MALFORMED), reply);

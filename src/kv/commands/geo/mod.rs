@@ -155,7 +155,19 @@ fn write_match(found: &Match<'_>, query: &GeoQuery<'_>, reply: &mut Reply) -> Ou
 }
 
 fn write_distance(distance: f64, reply: &mut Reply) {
-    reply.bulk(format!("{distance:.4}").as_bytes());
+    reply.bulk(with_four_decimals(distance).as_bytes());
+}
+
+/// Formats like `{:.4}`, which takes ten times as long for some numbers.
+fn with_four_decimals(number: f64) -> String {
+    let scaled = number * 1e4;
+    // The product's rounding error can decide the last digit only this close to a half.
+    if !(number.is_sign_positive() && scaled < 1e13 && (scaled.fract() - 0.5).abs() > 0.01) {
+        return format!("{number:.4}");
+    }
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "checked above")]
+    let rounded = (scaled + 0.5) as u64;
+    format!("{}.{:04}", rounded / 10_000, rounded % 10_000)
 }
 
 /// Writes coordinates with up to 17 decimals, unlike scores, which have their shortest form.
@@ -165,5 +177,19 @@ fn write_point(point: Point, reply: &mut Reply) {
         let text = format!("{degrees:.17}");
         let trimmed = text.trim_end_matches('0').trim_end_matches('.');
         reply.push_raw(format!(",{trimmed}\r\n").as_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn distances_are_rounded_as_by_the_standard_library() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..20_000 {
+            let near_half = (f64::from(random.u32(..)) + 0.5) / 1e4;
+            for number in [near_half, random.f64() * 10_f64.powi(random.i32(-6..12)), 0.0] {
+                assert_eq!(super::with_four_decimals(number), format!("{number:.4}"));
+            }
+        }
     }
 }

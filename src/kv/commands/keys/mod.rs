@@ -43,14 +43,14 @@ const SAME_OBJECT_ERROR: Failure = static_error("ERR source and destination obje
 
 /// Handles `DEL` and `UNLINK`.
 fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let removed = args[1..].iter().filter(|key| space.remove(key)).count();
+    let removed = space.count_keys(&args[1..], Keyspace::remove);
     reply.integer_usize(removed);
     Ok(())
 }
 
 /// Handles `EXISTS` and `TOUCH`: a key that is named twice counts twice.
 fn exists(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.integer_usize(args[1..].iter().filter(|key| space.look_up(key).is_some()).count());
+    reply.integer_usize(space.count_keys(&args[1..], |space, key| space.look_up(key).is_some()));
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! `SORT` and `SORT_RO`. `ALPHA` compares bytes, since replicas may have different locales.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -194,7 +195,7 @@ impl<'a> SortOptions<'a> {
         let (mut rows, mut bytes) = (Vec::with_capacity(len), 0);
         for element in source.iter().map(text) {
             let weight = look_up_pattern(space, self.by_pattern.unwrap_or(b"#"), element);
-            bytes += weight.as_ref().map_or(0, Vec::len);
+            bytes += weight.as_ref().map_or(0, |it| it.len());
             work::check_byte_limit(bytes)?;
             space.check_memory(bytes)?;
             // Numeric ties are broken by comparing the elements; `ALPHA` ties keep their original order.
@@ -209,7 +210,7 @@ impl<'a> SortOptions<'a> {
         let cost = compared * u64::from(len.max(1).ilog2()) / BYTES_PER_INSTRUCTION;
         sunstar_meter::charge_version_gated(cost);
         work::sort_by(&mut rows, |(one, _), (other, _)| {
-            sunstar_meter::tick(one.1.as_ref().map_or(one.2.len(), Vec::len) as u64 / 64);
+            sunstar_meter::tick(one.1.as_ref().map_or(one.2.len(), |it| it.len()) as u64 / 64);
             let order = one.partial_cmp(other).expect("no weight is NaN");
             if self.descending { order.reverse() } else { order }
         });
@@ -247,16 +248,20 @@ fn check_pattern<'a>(pattern: &'a [u8], space: &Keyspace<'_>, option: &str) -> O
 }
 
 /// Looks up a pattern's value for an element: the element itself (`#`), a string (`a*b`), or a field (`a*b->field`).
-fn look_up_pattern(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+fn look_up_pattern<'e>(
+    space: &'e Keyspace<'_>,
+    pattern: &[u8],
+    element: &'e [u8],
+) -> Option<Cow<'e, [u8]>> {
     sunstar_meter::charge(30 + pattern.len() as u64 / 2);
     if pattern == b"#" {
-        return Some(element.to_vec());
+        return Some(element.into());
     }
     let value = match expand_pattern(space, pattern, element)? {
         (key, Some(field)) => {
-            space.look_up_collection(&key, Kind::Hash).ok()?.get(field).map(Vec::from)
+            space.look_up_collection(&key, Kind::Hash).ok()?.get(field).map(|it| it.to_vec().into())
         }
-        (key, None) => space.look_up_value(&key).ok()?.map(StrRef::to_vec),
+        (key, None) => space.look_up_value(&key).ok()?.map(StrRef::bytes),
     }?;
     sunstar_meter::charge_version_gated(value.len() as u64 / 16);
     Some(value)

@@ -15,9 +15,10 @@ use sunstar_store::table::Entry;
 
 use self::scan_page::ScanPage;
 use self::slot_range::{
-    check_entry_limit, entry_count_in_range, is_in_range, slots_in_range, write_keys,
+    check_entry_limit, entry_count_in_range, is_in_range, numbers_in_range, slots_in_range,
+    write_keys,
 };
-use self::slots::{SCANNED_KEYS_MAX, ScanArgs, key_count, live_keys};
+use self::slots::{SCANNED_KEYS_MAX, ScanArgs, charge_slot_visits, key_count_in_run, live_keys};
 use crate::calls::arguments::arg_eq;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, static_error};
@@ -77,7 +78,9 @@ fn swapdb(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn dbsize(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.integer_usize(slots_in_range(space)?.map(|slot| key_count(space, slot)).sum());
+    let run = numbers_in_range(space)?;
+    charge_slot_visits(space, run.clone());
+    reply.integer_usize(key_count_in_run(space, run));
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! The slots that a command on the whole keyspace works on: all of them, or the range that its transaction has locked.
 
+use std::ops::Range;
+
 use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::slots::{ScanArgs, live_keys};
@@ -10,16 +12,20 @@ use crate::calls::{Keyspace, Outcome, Reply, work};
 /// Returns the slots that a command such as `KEYS` covers: its transaction's range, or else all slots. In that case it
 /// fails unless this group has them all, or a script that deletes by pattern would miss keys.
 pub(super) fn slots_in_range(space: &Keyspace<'_>) -> Outcome<impl Iterator<Item = Slot> + use<>> {
+    Ok(numbers_in_range(space)?.filter_map(Slot::new).inspect(|_| sunstar_meter::charge(2)))
+}
+
+/// Returns the numbers of [`slots_in_range`], and charges nothing.
+pub(super) fn numbers_in_range(space: &Keyspace<'_>) -> Outcome<Range<u16>> {
     let error = "ERR a script can use the whole keyspace only if one group has all slots";
-    let numbers = match &space.slot_range {
+    Ok(match &space.slot_range {
         Some(range) => range.start().number()..range.end().number() + 1,
         None => match space.check_all_slots_readable() {
             Ok(()) => 0..SLOT_COUNT,
             Err(Failure::Locked) => return Err(Failure::Locked),
             Err(_) => return Err(static_limit_error(error)),
         },
-    };
-    Ok(numbers.filter_map(Slot::new).inspect(|_| sunstar_meter::charge(2)))
+    })
 }
 
 pub(super) fn is_in_range(space: &Keyspace<'_>, slot: Slot) -> bool {

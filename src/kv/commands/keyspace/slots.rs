@@ -1,22 +1,27 @@
 //! Internal per-slot commands, from which a gateway builds keyspace-wide commands such as `SCAN`.
 
+use std::ops::Range;
+
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::scope::database_of;
 use sunstar_base::{ReplayRules, Slot};
-use sunstar_store::slots::SlotTables;
+use sunstar_store::slots::PAGE_SLOTS;
 use sunstar_store::table::Entry;
 
 use crate::calls::arguments::{arg_eq, is_novalues_or_noscores, parse_int};
 use crate::calls::failure::{NOT_AN_INTEGER, SYNTAX, static_error};
 use crate::calls::memory::to_usize;
 use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
-use crate::locks::conflicts::has_prepared_writes;
+use crate::locks::conflicts::readable_run;
 
 /// The most keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
 const KEYS_PER_FLUSHSLOT_MAX: usize = 1_024;
 
 /// The approximate limit on the keys that one `SCANSLOT` examines.
 pub(crate) const SCANNED_KEYS_MAX: u64 = 10_000;
+
+/// A page ends after this many visits for each key that `COUNT` asks for, however few it has found. Redis does the same.
+const VISITS_PER_KEY_MAX: u64 = 10;
 
 pub(crate) struct ScanArgs<'a> {
     /// The approximate number of keys to examine (`COUNT`).
@@ -57,7 +62,9 @@ impl<'a> ScanArgs<'a> {
 struct ScanResult<'a> {
     found_keys: Vec<&'a [u8]>,
     bytes: usize,
-    /// The number of entries and buckets visited, including empty buckets.
+    /// The number of the database's keys that were examined, whether they matched or not.
+    examined_count: u64,
+    /// The number of entries and buckets visited, including empty buckets and those of other databases.
     visited_count: u64,
 }
 
@@ -75,24 +82,29 @@ impl<'a> ScanResult<'a> {
             cursor = tables.scan(slot, cursor, |entry| {
                 self.visited_count += 1;
                 sunstar_meter::tick(10);
-                let is_match = entry.is_user_key_in_database(stored)
-                    && search.matches(entry)
-                    && !tables.is_expired(slot, entry);
-                if is_match {
+                let is_own = entry.is_user_key_in_database(stored);
+                self.examined_count += u64::from(is_own);
+                if is_own && search.matches(entry) && !tables.is_expired(slot, entry) {
                     self.bytes += entry.key().len() + 16;
                     self.found_keys.push(entry.key());
                 }
             });
             self.visited_count += 1;
-            if cursor == 0 || self.is_page_full(search) {
+            if cursor == 0 || self.is_page_full(space, search) {
                 return cursor;
             }
         }
     }
 
-    fn is_page_full(&self, search: &ScanArgs<'_>) -> bool {
-        self.visited_count >= 2 * search.count
-            || self.found_keys.len() as u64 >= search.count
+    fn is_page_full(&self, space: &Keyspace<'_>, search: &ScanArgs<'_>) -> bool {
+        // A scan is logged if its pattern exceeds a frame. Its reply is then stored, so its pages can never change.
+        let (keys, visits_per_key) = if space.is_in_log_entry() {
+            (self.found_keys.len() as u64, 2)
+        } else {
+            (self.examined_count, VISITS_PER_KEY_MAX)
+        };
+        keys >= search.count
+            || self.visited_count >= visits_per_key * search.count
             || self.bytes > SCAN_BYTES_MAX
     }
 
@@ -120,22 +132,21 @@ pub(crate) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 pub(crate) fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut cursor, search) =
         (parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
-    let (tables, mut found) = (space.tables(), ScanResult::default());
-    let mut run = served_slots_from(tables, space.slot).peekable();
-    let mut next = space.slot.number();
-    while let Some(slot) = run.next() {
+    let (mut rest, mut found) = (readable_run(space.tables(), space.slot), ScanResult::default());
+    while let Some(slot) = rest.clone().find_map(Slot::new) {
+        space.tables().prefetch_after_slot(slot);
         cursor = found.scan_slot(space, slot, cursor, &search);
-        next = slot.number() + u16::from(cursor == 0);
-        if cursor != 0 || found.is_page_full(&search) {
+        rest.start += u16::from(cursor == 0);
+        if cursor != 0 || found.is_page_full(space, &search) {
             break;
         }
         // Empty slots are nearly free to skip, so they do not count towards `COUNT`.
-        while run.next_if(|&slot| key_count(space, slot) == 0).is_some() {
-            next += 1;
-        }
+        let next = space.tables().slots_with_keys(rest.clone(), space.scope.database).next();
+        charge_slot_visits(space, rest.start..next.map_or(rest.end, |it| it.number() + 1));
+        rest.start = next.map_or(rest.end, Slot::number);
     }
     reply.array(3);
-    reply.integer(i64::from(next));
+    reply.integer(rest.start.into());
     reply.integer(i64::from(cursor));
     found.write_keys(reply);
     Ok(())
@@ -144,13 +155,6 @@ pub(crate) fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
 pub(crate) fn parse_cursor(text: &[u8]) -> Outcome<u32> {
     let cursor = number::parse_u64(text).and_then(|cursor| u32::try_from(cursor).ok());
     cursor.ok_or(static_error("ERR invalid cursor"))
-}
-
-/// Iterates over consecutive slots from `first`, while this group serves them and they have no prepared writes.
-pub(crate) fn served_slots_from(tables: &SlotTables, first: Slot) -> impl Iterator<Item = Slot> {
-    (first.number()..).map_while(Slot::new).take_while(|&slot| {
-        tables.is_slot_owned_and_unlocked(slot) && !has_prepared_writes(tables, slot)
-    })
 }
 
 /// The total size of the found keys at which a `SCAN` step stops. The last hash bucket's keys may exceed it.
@@ -170,19 +174,12 @@ pub(crate) fn count_keys_in_slots(
     reply: &mut Reply,
 ) -> Outcome {
     let wanted = number::parse_u64(args[1]).ok_or(NOT_AN_INTEGER)?;
-    let (tables, mut next) = (space.tables(), space.slot.number());
-    let (mut keys, mut nonempty) = (0, Vec::new());
-    for slot in served_slots_from(tables, space.slot) {
-        let count = key_count(space, slot);
-        if count > 0 && (nonempty.len() as u64) < wanted {
-            nonempty.push(slot);
-        }
-        keys += count;
-        next += 1;
-    }
+    let run = readable_run(space.tables(), space.slot);
+    let nonempty = space.tables().slots_with_keys(run.clone(), space.scope.database);
+    let nonempty: Vec<_> = nonempty.take(to_usize(wanted)).collect();
     reply.array(3);
-    reply.integer(i64::from(next));
-    reply.integer_usize(keys);
+    reply.integer(run.end.into());
+    reply.integer_usize(key_count_in_run(space, run));
     reply.array(nonempty.len());
     for slot in nonempty {
         reply.integer(i64::from(slot.number()));
@@ -190,7 +187,19 @@ pub(crate) fn count_keys_in_slots(
     Ok(())
 }
 
-pub(crate) fn key_count(space: &Keyspace<'_>, slot: Slot) -> usize {
+/// Counts the database's keys in a run of slots.
+pub(crate) fn key_count_in_run(space: &Keyspace<'_>, run: Range<u16>) -> usize {
+    charge_slot_visits(space, run.clone());
+    to_usize(space.tables().key_count_in_run(run, space.scope.database))
+}
+
+/// Charges a log entry for each slot of `run`, because that is part of its effect. A read pays only for the pages.
+pub(super) fn charge_slot_visits(space: &Keyspace<'_>, run: Range<u16>) {
+    let visits = if space.is_in_log_entry() { run.len() } else { run.len() / PAGE_SLOTS };
+    sunstar_meter::charge(2 * visits as u64);
+}
+
+fn key_count(space: &Keyspace<'_>, slot: Slot) -> usize {
     sunstar_meter::charge(2);
     usize::try_from(space.tables().key_count_in(slot, space.scope.database))
         .expect("they are in memory")
@@ -218,12 +227,12 @@ pub(crate) fn swap_slot_databases(
     if space.scope.is_across {
         space.check_all_slots_readable()?;
     }
-    let run: Vec<Slot> = served_slots_from(space.tables(), space.slot).collect();
-    for &slot in &run {
+    let run = readable_run(space.tables(), space.slot);
+    for slot in run.clone().filter_map(Slot::new) {
         sunstar_meter::charge(10);
         space.tables_mut().swap_databases(slot, one, other);
     }
-    reply.integer_usize(space.slot.position() + run.len());
+    reply.integer(run.end.into());
     Ok(())
 }
 
@@ -245,16 +254,22 @@ pub(crate) fn list_slot_keys(
     Ok(())
 }
 
-/// Handles `RANDOMSLOT [number]`: replies with one key of the slot, selected by the caller's random `number`.
+/// Handles `RANDOMSLOT [number [ONWARD]]`: replies with one key of the slot, selected by the caller's random `number`. With
+/// `ONWARD`, a read takes the first slot that has keys, as far as the group serves consecutive ones.
 pub(crate) fn random_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let number = match args.get(1) {
         Some(number) => number::parse_u64(number).ok_or(NOT_AN_INTEGER)?,
         None => space.group_position.log_position.index.0,
     };
-    let (_, entries) = space.tables().slot_totals(space.slot);
+    let mut slot = space.slot;
+    if args.get(2).is_some() && !space.is_in_log_entry() {
+        let run = readable_run(space.tables(), slot);
+        slot = space.tables().slots_with_keys(run, space.scope.database).next().unwrap_or(slot);
+    }
+    let (_, entries) = space.tables().slot_totals(slot);
     let start = number.checked_rem(entries as u64).unwrap_or(0);
     let start = usize::try_from(start).expect("below the number of entries");
-    let live = [start, 0].into_iter().find_map(|from| live_keys(space, space.slot, from).next());
+    let live = [start, 0].into_iter().find_map(|from| live_keys(space, slot, from).next());
     reply.maybe_bulk(live.map(Entry::key));
     Ok(())
 }

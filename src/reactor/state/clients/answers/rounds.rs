@@ -210,7 +210,9 @@ fn execute_read_call(
         Some((status, reply)) => {
             let looked_up = machine.take_lookup_counts().to_packed_i64();
             builder.push(answer(convert::status_to_wire(status), looked_up, applied), Some(&reply));
-            return is_long_reply(&reply);
+            let is_long = is_long_reply(&reply);
+            machine.recycle_reply(reply);
+            return is_long;
         }
         None => builder.push(answer(Status::UnknownCommand, 0, applied), None),
     }

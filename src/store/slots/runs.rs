@@ -1,0 +1,99 @@
+//! Questions about a run of consecutive slots. Whole pages answer from their sums, so that none visits every slot.
+
+use std::ops::Range;
+
+use sunstar_base::Slot;
+use sunstar_base::limits::DATABASES;
+
+use super::page::{PAGE_SLOTS, SlotPage};
+use super::tables::SlotTables;
+use crate::table::{Entry, Table};
+
+/// A piece of a run of slots that may have keys.
+enum Piece<'a> {
+    Page(&'a SlotPage, Range<u16>),
+    Slots(Range<u16>),
+}
+
+impl SlotTables {
+    /// Returns the numbers of the slots from `first` on, up to one that is not owned or that a transaction has locked whole.
+    pub fn owned_and_unlocked_run(&self, first: Slot) -> Range<u16> {
+        let end = self.ownership.served_slots().end_of_run(first);
+        let locked = self.prepared_txns.first_prepared_slot_from(first);
+        first.number()..locked.map_or(end, |slot| end.min(slot.number()))
+    }
+
+    /// Returns the number of keys of `database` in `run`, including expired keys that are not yet removed.
+    pub fn key_count_in_run(&self, run: Range<u16>, database: u8) -> u64 {
+        let counts = self.pieces(run).map(|piece| match piece {
+            Piece::Page(page, _) if self.database_stats.swapdb_slot_count == 0 => {
+                page.key_counts[usize::from(database)]
+            }
+            Piece::Page(_, run) | Piece::Slots(run) => {
+                slots(run).map(|slot| self.key_count_in(slot, database)).sum()
+            }
+        });
+        counts.sum()
+    }
+
+    /// Returns the slots of `run` that have keys of `database`.
+    pub fn slots_with_keys(&self, run: Range<u16>, database: u8) -> impl Iterator<Item = Slot> {
+        let is_swapped = self.database_stats.swapdb_slot_count > 0;
+        let runs = self.pieces(run).filter_map(move |piece| match piece {
+            Piece::Page(page, _) if !is_swapped && page.key_counts[usize::from(database)] == 0 => {
+                None
+            }
+            Piece::Page(_, run) | Piece::Slots(run) => Some(run),
+        });
+        runs.flat_map(slots).filter(move |&slot| self.key_count_in(slot, database) > 0)
+    }
+
+    /// Prefetches what a walk through the keys of consecutive slots reads some slots after `slot`. With few keys in each,
+    /// it would otherwise wait for memory at every table and every key.
+    pub fn prefetch_after_slot(&self, slot: Slot) {
+        /// The most entries that are prefetched of one slot.
+        const ENTRIES_MAX: usize = 16;
+        let table = |ahead| self.table(Slot::new(slot.number() + ahead)?);
+        table(6).into_iter().for_each(Table::prefetch_header);
+        if let Some(table) = table(4) {
+            (0..table.len().min(ENTRIES_MAX)).for_each(|at| table.prefetch_entry(at, false));
+        }
+        if let Some(table) = table(2) {
+            (0..ENTRIES_MAX).map_while(|at| table.entry(at)).for_each(Entry::prefetch_value);
+        }
+    }
+
+    /// Returns the wrapping sum of [`Self::last_key_removal_version`] over `run`.
+    pub fn removal_version_sum(&self, run: Range<u16>) -> u64 {
+        let sums = self.pieces(run).map(|piece| match piece {
+            Piece::Page(page, _) => page.removal_version_sum,
+            Piece::Slots(run) => slots(run)
+                .map(|slot| self.last_key_removal_version(slot))
+                .fold(0, u64::wrapping_add),
+        });
+        sums.fold(0, u64::wrapping_add)
+    }
+
+    /// Adds a whole slot's keys to its page's counts, or takes them away, as `adjust` does.
+    pub(super) fn adjust_page_counts(&mut self, slot: Slot, adjust: fn(u64, u64) -> u64) {
+        let has_others = self.database_stats.sizes_by_slot.contains_key(&slot);
+        for stored in 0..if has_others { DATABASES } else { 1 } {
+            let keys = self.stored_key_count(slot, stored);
+            let count = &mut self.page_mut(slot).key_counts[usize::from(stored)];
+            *count = adjust(*count, keys);
+        }
+    }
+
+    fn pieces(&self, Range { start, end }: Range<u16>) -> impl Iterator<Item = Piece<'_>> {
+        let page_slots = u16::try_from(PAGE_SLOTS).expect("a page is small");
+        (start / page_slots..end.div_ceil(page_slots)).filter_map(move |number| {
+            let page = self.page(number.into())?;
+            let run = start.max(number * page_slots)..end.min((number + 1) * page_slots);
+            Some(if run.len() == PAGE_SLOTS { Piece::Page(page, run) } else { Piece::Slots(run) })
+        })
+    }
+}
+
+fn slots(run: Range<u16>) -> impl Iterator<Item = Slot> {
+    run.filter_map(Slot::new)
+}
