@@ -9,6 +9,7 @@ use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
 use self::Operator::{CombineAllSources, ExactlyOne, FirstWithUnionOfRest};
+use super::vectors::{Join, join};
 use crate::calls::failure::{SYNTAX, owned_error, static_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
@@ -18,18 +19,12 @@ const OPERAND_BYTES_MAX: usize = 64 << 20;
 /// How many bytes `BITOP` computes at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A bitwise operation that merges one source's bytes into the result so far.
-type CombineFn = fn(&mut [u8], &[u8]);
-
-const BITWISE_OR: CombineFn = |result, source| zip_with(result, source, |a, b| a | b);
-const BITWISE_AND: CombineFn = |result, source| zip_with(result, source, |a, b| a & b);
-
 #[derive(Clone, Copy)]
 enum Operator {
     /// Folds all sources into a result that is initially filled with the given byte.
-    CombineAllSources(u8, CombineFn),
+    CombineAllSources(u8, Join),
     /// Combines the first source with the union of the other sources.
-    FirstWithUnionOfRest(CombineFn),
+    FirstWithUnionOfRest(Join),
     /// Keeps the bits that are set in exactly one source.
     ExactlyOne,
 }
@@ -69,19 +64,17 @@ impl Operator {
     fn parse(name: &[u8], sources: usize, rules: ReplayRules) -> Outcome<Self> {
         let name = name.to_ascii_uppercase();
         let operator = match &name[..] {
-            b"AND" => CombineAllSources(0xff, BITWISE_AND),
-            b"OR" => CombineAllSources(0, BITWISE_OR),
-            b"XOR" => CombineAllSources(0, |result, source| zip_with(result, source, |a, b| a ^ b)),
-            b"NOT" if sources == 1 => {
-                CombineAllSources(0, |result, source| zip_with(result, source, |_, b| !b))
-            }
+            b"AND" => CombineAllSources(0xff, Join::And),
+            b"OR" => CombineAllSources(0, Join::Or),
+            b"XOR" => CombineAllSources(0, Join::Xor),
+            b"NOT" if sources == 1 => CombineAllSources(0, Join::NotSource),
             b"NOT" => {
                 return Err(static_error("ERR BITOP NOT must be called with a single source key."));
             }
             _ if !rules.has_newer_options() => return Err(SYNTAX),
-            b"DIFF" => FirstWithUnionOfRest(|rest, first| zip_with(rest, first, |a, b| !a & b)),
-            b"DIFF1" => FirstWithUnionOfRest(|rest, first| zip_with(rest, first, |a, b| a & !b)),
-            b"ANDOR" => FirstWithUnionOfRest(BITWISE_AND),
+            b"DIFF" => FirstWithUnionOfRest(Join::OnlyInSource),
+            b"DIFF1" => FirstWithUnionOfRest(Join::OnlyInResult),
+            b"ANDOR" => FirstWithUnionOfRest(Join::And),
             b"ONE" => ExactlyOne,
             _ => return Err(SYNTAX),
         };
@@ -98,22 +91,22 @@ impl Operator {
     fn apply(self, sources: &[StrRef<'_>], range: &Range<usize>) -> Outcome<Vec<u8>> {
         let zeros = || vec![0; range.len()];
         match self {
-            CombineAllSources(neutral, join) => {
-                combine_source_bitmaps(vec![neutral; range.len()], sources, range, join)
+            CombineAllSources(neutral, operation) => {
+                combine_source_bitmaps(vec![neutral; range.len()], sources, range, operation)
             }
-            FirstWithUnionOfRest(join) => {
-                let others = combine_source_bitmaps(zeros(), &sources[1..], range, BITWISE_OR)?;
-                combine_source_bitmaps(others, &sources[..1], range, join)
+            FirstWithUnionOfRest(operation) => {
+                let others = combine_source_bitmaps(zeros(), &sources[1..], range, Join::Or)?;
+                combine_source_bitmaps(others, &sources[..1], range, operation)
             }
             ExactlyOne => {
                 let (mut seen, mut repeated) = (zeros(), zeros());
                 for source in sources.chunks(1) {
                     let seen_again =
-                        combine_source_bitmaps(seen.clone(), source, range, BITWISE_AND)?;
-                    BITWISE_OR(&mut repeated, &seen_again);
-                    seen = combine_source_bitmaps(seen, source, range, BITWISE_OR)?;
+                        combine_source_bitmaps(seen.clone(), source, range, Join::And)?;
+                    join(&mut repeated, &seen_again, Join::Or);
+                    seen = combine_source_bitmaps(seen, source, range, Join::Or)?;
                 }
-                zip_with(&mut seen, &repeated, |a, b| a & !b);
+                join(&mut seen, &repeated, Join::OnlyInResult);
                 Ok(seen)
             }
         }
@@ -125,20 +118,20 @@ fn combine_source_bitmaps(
     mut result: Vec<u8>,
     sources: &[StrRef<'_>],
     range: &Range<usize>,
-    join: CombineFn,
+    operation: Join,
 ) -> Outcome<Vec<u8>> {
     for source in sources {
         meter::charge_bytes(4, range.len());
         work::check_work_limits(0)?;
         let mut rest = &mut result[..];
         for block in source.slices(range.start.min(source.len())..range.end.min(source.len())) {
-            join(rest.split_off_mut(..block.len()).expect("the blocks lie in the range"), block);
+            join(
+                rest.split_off_mut(..block.len()).expect("the blocks lie in the range"),
+                block,
+                operation,
+            );
         }
-        join(rest, &vec![0; rest.len()]);
+        join(rest, &vec![0; rest.len()], operation);
     }
     Ok(result)
-}
-
-fn zip_with(result: &mut [u8], source: &[u8], combine: impl Fn(u8, u8) -> u8) {
-    result.iter_mut().zip(source).for_each(|(a, &b)| *a = combine(*a, b));
 }

@@ -2,6 +2,7 @@
 
 mod bitfield;
 mod bitop;
+mod vectors;
 
 use sunstar_commands::{BitmapCommand, Id};
 use sunstar_meter as meter;
@@ -135,9 +136,7 @@ fn bitcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
 
 fn count_ones(bytes: &[u8]) -> usize {
     meter::charge((bytes.len() as u64 - 1) / 8);
-    let (words, tail) = bytes.as_chunks();
-    let words = words.iter().map(|&word| u64::from_le_bytes(word).count_ones());
-    words.chain(tail.iter().map(|byte| byte.count_ones())).sum::<u32>() as usize
+    vectors::count_ones(bytes)
 }
 
 fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -168,7 +167,9 @@ fn find_first_bit(value: StrRef<'_>, bit: u8, first: usize, last: usize) -> Opti
     let (none, mut start) = (if bit == 1 { 0 } else { 0xff }, first / 8 * 8);
     value.slices(first / 8..last / 8 + 1).find_map(|block| {
         let (from, to) = (first.max(start), last.min(start + block.len() * 8 - 1));
-        let bytes = block.iter().zip((start..).step_by(8)).filter(|&(&byte, _)| byte != none);
+        // The first byte may have its only such bits before the range, so it is looked at apart.
+        let rest = 1 + vectors::skip_bytes(&block[1..], none);
+        let bytes = [0, rest].into_iter().filter_map(|at| Some((block.get(at)?, start + 8 * at)));
         let mut bits = bytes
             .flat_map(|(&byte, at)| (at..at + 8).filter(move |&at| bit_at_offset(byte, at) == bit));
         let found = bits.find(|&at| at >= from).filter(|&at| at <= to);

@@ -1,15 +1,18 @@
 //! `PFADD`, `PFCOUNT`, `PFMERGE` and `PFDEBUG`, on strings that Redis can read and write too.
 //!
-//! Redis' `PFCOUNT` caches its result in the string. Here it is a read and changes nothing, so it always computes.
+//! Redis' `PFCOUNT` caches its result in the string. Here it is a read and changes nothing, so each replica
+//! remembers its own results (`state/estimates.rs`).
 
+mod dense;
 mod sketch;
 
 use sunstar_commands::HyperLogLogCommand;
 use sunstar_meter as meter;
 use sunstar_store::string::StrRef;
+use sunstar_store::table::Name;
 
 use self::sketch::{REGISTER_COUNT, Sketch, describe_sparse};
-use crate::calls::failure::{owned_error, static_error};
+use crate::calls::failure::{Failure, owned_error, static_error};
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
 
 pub(super) const fn handler(id: HyperLogLogCommand) -> Handler {
@@ -44,7 +47,19 @@ fn pfadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 }
 
 fn pfcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.integer(union_of_keys(space, &args[1..])?.estimate());
+    let estimate = || Ok::<_, Failure>(union_of_keys(space, &args[1..])?.estimate());
+    // Replicas remember different results, so an entry must not depend on them.
+    reply.integer(if args.len() == 2 && !space.is_in_log_entry() && space.contains(args[1]) {
+        let (slot, estimates) = (space.slot_of(args[1]), &space.state().estimates);
+        let name = Name { database: space.scope.database, ..Name::of_user_key(args[1]) };
+        let source = [name.hash(), space.tables().slot_content_hash(slot)];
+        match estimates.get(source) {
+            Some(known) => space.look_up(args[1]).map_or(0, |_| known),
+            None => estimates.insert(source, estimate()?),
+        }
+    } else {
+        estimate()?
+    });
     Ok(())
 }
 

@@ -10,6 +10,7 @@
 
 use std::borrow::Cow;
 
+use super::dense::{self, get_register, set_register};
 use crate::calls::Outcome;
 use crate::calls::failure::{Failure, static_error};
 
@@ -93,10 +94,26 @@ impl<'a> Sketch<'a> {
     }
 
     pub(super) fn merge(&mut self, other: &Sketch<'_>) {
-        if other.is_dense() {
-            self.make_dense();
+        match (&mut *self, other) {
+            (Self::Sparse(own), Sketch::Sparse(other))
+                if own.len() + other.len() < SPARSE_BYTES_MAX =>
+            {
+                own.extend(other);
+                // Of two values for one index, the larger comes last.
+                #[expect(clippy::stable_sort_primitive, reason = "it only merges the two runs")]
+                own.sort();
+                own.dedup_by(|later, kept| {
+                    later.0 == kept.0 && {
+                        kept.1 = later.1;
+                        true
+                    }
+                });
+            }
+            (_, Sketch::Sparse(_)) => {
+                other.for_each_register(|index, value| _ = self.raise_register(index, value));
+            }
+            (_, Sketch::Dense(other)) => dense::merge(self.make_dense().to_mut(), other),
         }
-        other.for_each_register(|index, value| _ = self.raise_register(index, value));
     }
 
     /// Visits index and value of each register above zero, by index.
@@ -115,9 +132,14 @@ impl<'a> Sketch<'a> {
     pub(super) fn estimate(&self) -> i64 {
         const ALPHA: f64 = std::f64::consts::LOG2_E / 2.0;
         let mut histogram = [0u16; 64];
-        self.for_each_register(|_, value| histogram[usize::from(value)] += 1);
+        match self {
+            Self::Sparse(_) => {
+                self.for_each_register(|_, value| histogram[usize::from(value)] += 1);
+            }
+            Self::Dense(packed) => histogram = dense::histogram(packed),
+        }
         let all = f64::from(REGISTER_COUNT);
-        let zeros = all - f64::from(histogram.iter().sum::<u16>());
+        let zeros = all - f64::from(histogram[1..].iter().sum::<u16>());
         let saturated = all * tau(1.0 - f64::from(histogram[RANK_BITS + 1]) / all);
         let between = histogram[1..=RANK_BITS].iter().rev();
         #[expect(clippy::manual_midpoint, reason = "every release must round this alike")]
@@ -194,23 +216,6 @@ fn encode_sparse(registers: &[(u16, u8)], out: &mut Vec<u8>) {
         next = index + u16::from(length);
     }
     zeros(REGISTER_COUNT - next, out);
-}
-
-/// Returns the offset and value of the three bytes that hold register `index`, and its shift within them.
-fn locate_register(packed: &[u8], index: u16) -> (usize, u32, u16) {
-    let at = usize::from(index / 4) * 3;
-    (at, u32::from_le_bytes([packed[at], packed[at + 1], packed[at + 2], 0]), index % 4 * 6)
-}
-
-fn get_register(packed: &[u8], index: u16) -> u8 {
-    let (_, word, shift) = locate_register(packed, index);
-    (word >> shift & 63) as u8
-}
-
-fn set_register(packed: &mut [u8], index: u16, value: u8) {
-    let (at, word, shift) = locate_register(packed, index);
-    let word = word & !(63 << shift) | u32::from(value) << shift;
-    packed[at..at + 3].copy_from_slice(&word.to_le_bytes()[..3]);
 }
 
 /// Returns the cardinality estimator's correction term σ, given the fraction of registers that are zero.
