@@ -124,7 +124,6 @@ fn row(argument: &Arg) -> String {
         }
     };
     let choices = argument.get_possible_values();
-
     let setting = SETTINGS.iter().find(|it| argument.get_id() == it.flag);
     let aliases = argument.get_visible_aliases().unwrap_or_default();
     note("one of", choices.iter().map(|it| format!("`{}`", it.get_name())).collect());

@@ -101,6 +101,20 @@ impl AccessControl {
         Err(cx.reject_or_abort(state, command, &error))
     }
 
+    /// Whether [`Self::authorize`] would let a command on keys run at once. Logs and answers nothing.
+    pub(crate) fn permits(
+        &self,
+        state: &Connection,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> bool {
+        let login =
+            state.auth.login.as_ref().filter(|_| self.users_freshness == Freshness::Current);
+        login.is_some_and(|it| {
+            authorize(it.user(), command, &args.iter_from(0).collect::<Vec<_>>()).is_ok()
+        })
+    }
+
     /// Delays a command while this node's copy of the ACL users may be stale, and rejects it after a timeout.
     pub(crate) fn delay_while_acl_is_stale(
         &mut self,

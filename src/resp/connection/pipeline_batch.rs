@@ -210,9 +210,17 @@ impl PipelineBatch {
         std::mem::take(&mut self.raw_reads)
     }
 
-    /// Takes back the buffer from [`Self::end_all_reads_but_first`].
+    /// Takes back the buffer from [`Self::end_all_reads_but_first`], once the batch has ended.
     pub(crate) fn recycle_raw_reads(&mut self, buffer: Vec<u8>) {
         self.raw_reads = buffer;
+        self.clear_raw_reads();
+    }
+
+    fn clear_raw_reads(&mut self) {
+        self.raw_reads.clear();
+        if self.raw_reads.capacity() > KEPT_RAW_BYTES_MAX {
+            self.raw_reads = Vec::new();
+        }
     }
 
     /// Whether speculative reads may follow: the batch is full, and has only reads.
@@ -434,10 +442,7 @@ impl PipelineBatch {
     /// mean is all reply bytes divided by the number of reads.
     fn end(&mut self) {
         self.queue = None;
-        self.raw_reads.clear();
-        if self.raw_reads.capacity() > KEPT_RAW_BYTES_MAX {
-            self.raw_reads = Vec::new();
-        }
+        self.clear_raw_reads();
         self.reply_capacity = self.reply_bytes.min(PREALLOCATED_BYTES_MAX);
         let mut reads = self.used_slots.read_count();
         let mut earlier_reads = 0;

@@ -23,7 +23,7 @@ mod submit;
 
 pub use availability::LoadingProgress;
 pub use drop_reason::DropReason;
-pub(crate) use local_reads::LocalBatch;
+pub(crate) use local_reads::{LocalBatch, LocalRead, Offer};
 pub use messages::Message;
 pub(crate) use messages::{
     CoreQuery, CoreReply, MessageBody, Pause, SubscriptionChange, sum_reports,
@@ -31,4 +31,4 @@ pub(crate) use messages::{
 pub use output::Output;
 pub(crate) use service::touches_data;
 pub(crate) use state::{Context, FlowControl};
-pub(crate) use submit::{build_call, write_scope_and_name};
+pub(crate) use submit::{build_call, push_scope_and_name, write_scope_and_name};

@@ -36,6 +36,8 @@ pub(crate) struct Context {
     pub(crate) group_outages: Outages,
     /// The map in `topology` gives all slots to one group.
     pub(crate) is_single_group: bool,
+    /// The slots at which the map's owner changes, ascending.
+    pub(crate) range_starts: Vec<Slot>,
     /// The feature flags of the cluster's current version, or of the version that it is about to upgrade to.
     pub(crate) rules: Rules,
     /// The settings that the cluster has stored, without invalid values.
@@ -108,6 +110,7 @@ impl Context {
         Self {
             listeners: Listeners::new(&settings),
             is_single_group: topology.is_single_group(),
+            range_starts: topology.range_starts(),
             listing: Listing::default().next(&topology),
             topology,
             group_outages: Outages::default(),
@@ -229,6 +232,7 @@ impl Context {
     pub(crate) fn new_steps(&self, listener_mode: RedisMode, database: u8) -> Steps<'_> {
         Steps {
             topology: &self.topology,
+            range_starts: &self.range_starts,
             group_outages: &self.group_outages,
             now: self.now,
             wall_time: self.wall_time(),

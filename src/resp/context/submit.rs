@@ -253,6 +253,12 @@ pub(crate) fn build_call(head: Vec<u8>, args: Args<'_>) -> Rope {
 /// Overwrites `call` with the start of an encoded command: its `Scope` (such as the database) and upper-case name.
 pub(crate) fn write_scope_and_name(scope: Scope, command: &Command, call: &mut Vec<u8>) {
     call.clear();
+    push_scope_and_name(scope, command, call);
+}
+
+/// Appends what [`write_scope_and_name`] writes.
+#[inline]
+pub(crate) fn push_scope_and_name(scope: Scope, command: &Command, call: &mut Vec<u8>) {
     scope.write(call);
     // For a subcommand, write only its parent command's name, because its own name is among the arguments.
     let command = if command.is_subcommand() { command.id.command().container() } else { command };

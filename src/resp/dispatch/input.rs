@@ -170,7 +170,6 @@ impl Gateway {
         state.batch.start_accepting(self.router.orders_pipelines(&self.cx, state.mode()), map);
         self.cx.calls.client.share_stream(true);
         let (is_tight, queued) = (self.cx.pool.is_tight(Part::Short), state.queued_short_bytes());
-        self.offer_fast_path(state, bytes, is_tight);
         while !state.is_closing {
             self.cx.calls.client.chain(state.batch.must_chain_next());
             if state.input.long_command.is_some() {
@@ -234,6 +233,9 @@ impl Gateway {
                 Ok(ParseStep::Command(length)) => {
                     state.input.command_offset = taken;
                     let args = Args::new(&parser, rest);
+                    if state.batch.in_flight == 0 && !is_tight && !parser.is_empty() {
+                        self.offer_fast_path(state, args, length, rest);
+                    }
                     if length > SHORT_COMMAND_MAX
                         && args.encoded_size() > self.size_limits().command_max
                     {
@@ -245,9 +247,8 @@ impl Gateway {
                             taken += self.begin_speculative_reads(state, bytes, taken);
                         }
                         break;
-                    } else if let Some(first) = self.cx.local_reads.admitted.take() {
-                        self.take_fast_path(state, first, rest);
-                        taken = bytes.len();
+                    } else if let Some(first) = self.cx.local_reads.take_admitted() {
+                        taken += self.take_fast_path(state, first);
                         break;
                     }
                     taken += length;

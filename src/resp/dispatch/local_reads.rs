@@ -1,88 +1,142 @@
-//! The *fast path*, for a batch of nothing but `GET`s to one group that this node leads.
+//! The *fast path*, for a batch of nothing but plain reads of one group that this node leads.
 //!
 //! ```text
-//!  input ─▶ first GET: admission, planner ─▶ all keys ─▶ a frame ─▶ read round, store ─▶ the reply's buffer
-//!    ▲                                                                     │
-//!    └───────────── from the first answer that is no plain hit or miss ◀───┘
+//!  input ─▶ first read: admission, planner ─▶ all reads ─▶ a frame ─▶ read round, store ─▶ the reply's buffer
+//!    ▲                                                                       │
+//!    └──────────────── from the first answer that is no plain reply ◀────────┘
 //! ```
 //!
-//! The later commands differ from the first only in their keys, so they share its admission, its plan and its place among the
-//! replies. The client core is left out, and with it a ticket and an outcome for each command. So nothing here is retried: a
-//! read that gets no plain answer goes back into the input with all later ones, and takes the general path. A read has no effect,
-//! so the client cannot tell.
+//! Only the later reads' arguments and permissions are checked. For the rest they share the first one's admission, its plan and
+//! its place among the replies. The client core is left out, and with it a ticket and an outcome for each command. So nothing
+//! here is retried: a read that gets no plain reply goes back into the input with all later ones, and takes the general path. A
+//! read has no effect, so the client cannot tell.
 
+use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
-use sunstar_base::{GroupId, Micros, Slot, Time, decimal};
+use sunstar_base::scope::Scope;
+use sunstar_base::{GroupId, Micros, Slot, Time};
+use sunstar_commands::{Command, Flags, Id};
 use sunstar_pool::Part;
 use sunstar_wire::client::{Answer, Outcome, ReplyView, Status};
-use sunstar_wire::resp::RequestParser;
+use sunstar_wire::resp::{ParseStep, RequestParser, Writer};
 
 use super::abandoning::is_repeatable;
+use crate::commands::{ExecutionMode, execution_mode};
 use crate::connection::{Connection, LoggedArgs, Pending};
-use crate::context::LocalBatch;
+use crate::context::{LocalBatch, LocalRead, Offer, push_scope_and_name};
 use crate::gateway::Gateway;
 use crate::plan::AccessMode;
-use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS};
+use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, keys};
 use crate::stats::Timing;
 
 /// A frame is given up after this fraction of a command's timeout, which only begins on the general path.
 const TIMEOUT_DIVISOR: u64 = 8;
 
+/// The most input that a batch on the fast path may have. Copying more would cost more than the general path does.
+const INPUT_BYTES_MAX: usize = 256 << 10;
+
+/// The reads that have routes of their own, or whose reply depends on whether it can be fetched in pieces.
+const SPECIAL_READS: Flags = Flags::BLOCKING.union(Flags::KEY_PATTERNS).union(Flags::KEYSPACE);
+
 impl Gateway {
-    /// Lets the commands in `bytes` take the fast path if they qualify and the planner agrees.
+    /// Lets the commands in `input` take the fast path if they qualify and the planner agrees. The first is parsed already: it
+    /// has the arguments `first`, and ends at `first_end`.
     #[inline]
-    pub(super) fn offer_fast_path(&mut self, state: &mut Connection, bytes: &[u8], is_tight: bool) {
+    pub(super) fn offer_fast_path(
+        &mut self,
+        state: &mut Connection,
+        first: Args<'_>,
+        first_end: usize,
+        input: &[u8],
+    ) {
+        let Some(command) = plain_read(state.last_command, first) else { return };
         // Only the general path keeps the room that a repeated read has reserved for its reply.
-        let is_crowded = is_tight || state.pool_share.awaited_reply_bytes > 0;
-        let may_be_fast = !std::mem::take(&mut state.batch.has_left_fast_path) && !is_crowded;
-        self.cx.local_reads.offered_group =
-            self.fast_path_for(state, bytes).filter(|_| may_be_fast);
-    }
-
-    /// Returns the group to which the commands in `bytes` may take the fast path.
-    #[inline]
-    fn fast_path_for(&self, state: &Connection, bytes: &[u8]) -> Option<GroupId> {
-        let (first_key, _) = split_get(bytes).filter(|_| self.cx.local_reads.is_enabled)?;
-        let (view, is_single_group) = (&self.cx.topology, self.cx.is_single_group);
-        let group = view.group_of(Slot::of_key(first_key));
-        let is_plain = view.leader(group) == Some(view.node)
+        let is_open = !std::mem::take(&mut state.batch.has_left_fast_path)
+            && self.cx.local_reads.is_enabled
+            && state.pool_share.awaited_reply_bytes == 0
+            && input.len() <= INPUT_BYTES_MAX
             && self.cx.group_outages.is_empty()
-            && state.client_modes.database == 0
-            && state.input.long_command.is_none()
+            && self.cx.postponed_clients.active_client_pause.is_none()
             && state.input.moved_error_by_slot.is_empty()
-            && self.acl.needs_no_check(state)
             && is_repeatable(state, &self.monitors);
-        let (mut rest, mut count) = (bytes, 0);
-        while is_plain
-            && state.batch.fits_fast_path(count + 1)
-            && let Some((key, later)) = split_get(rest)
-            && (is_single_group || view.group_of(Slot::of_key(key)) == group)
-        {
-            (rest, count) = (later, count + 1);
+        if is_open {
+            let mut offer = std::mem::take(&mut self.cx.local_reads.offer);
+            offer.clear();
+            self.cx.local_reads.offered_group =
+                self.gather_reads(state, &mut offer, (command, first, first_end), input);
+            self.cx.local_reads.offer = offer;
         }
-        (rest.is_empty() && self.cx.local_reads.has_room(group, count, bytes.len()))
-            .then_some(group)
     }
 
-    /// Stages all commands of `bytes`, of which the `first` is admitted.
-    pub(super) fn take_fast_path(&mut self, state: &mut Connection, first: Pending, bytes: &[u8]) {
-        let group = self.cx.local_reads.offered_group.take().expect("it was offered");
-        let keys = std::iter::successors(split_get(bytes), |(_, rest)| split_get(rest))
-            .map(|(key, _)| key);
-        for key in keys.clone().skip(1) {
-            state.batch.add(AccessMode::Read.on_slot(Slot::of_key(key)));
+    /// Puts the reads of `input` into `offer`, and returns their group if the fast path can take them all.
+    fn gather_reads(
+        &self,
+        state: &Connection,
+        offer: &mut Offer,
+        (mut command, first, mut end): (&'static Command, Args<'_>, usize),
+        input: &[u8],
+    ) -> Option<GroupId> {
+        let (view, needs_check) = (&self.cx.topology, !self.acl.needs_no_check(state));
+        let database = state.client_modes.database;
+        let Offer { reads, calls, parser } = offer;
+        let mut add = |command, args: Args<'_>, input_end| {
+            let (key, slot) = keys::command_key_and_slot(command, args).ok()??;
+            let is_get =
+                command.id == Id::GET && database == 0 && (1..=KEY_MAX).contains(&key.len());
+            if is_get {
+                calls.extend_from_slice(key);
+            } else {
+                push_scope_and_name(Scope::of(database), command, calls);
+                args.iter_from(1).for_each(|it| push_argument(calls, it));
+            }
+            reads.push(LocalRead { command, slot, is_get, input_end, call_end: calls.len() });
+            state.batch.fits_fast_path(reads.len()).then_some(slot)
+        };
+        let group = view.group_of(add(command, first, end)?);
+        if view.leader(group) != Some(view.node) {
+            return None;
         }
-        self.cx.local_reads.stage(group, first, keys);
+        while end < input.len() {
+            let step = parser.step(&input[end..], &IN_PLACE_PARSER_LIMITS);
+            let Ok(ParseStep::Command(length)) = step else {
+                *parser = RequestParser::default();
+                break;
+            };
+            let args = Args::new(parser, &input[end..]);
+            end += length;
+            let Some(next) = args.get(0).and_then(|_| plain_read(Some(command), args)) else {
+                // What follows waits for the reads. That costs no further round only if it ends the input, and needs no group.
+                let last = Command::for_client(args.get(0)?).filter(|_| end == input.len())?;
+                matches!(last.id, Id::Connection(_)).then_some(())?;
+                break;
+            };
+            command = next;
+            let slot: Slot = add(command, args, end)?;
+            if !self.cx.is_single_group && view.group_of(slot) != group
+                || needs_check && !self.acl.permits(state, command, args)
+            {
+                return None;
+            }
+        }
+        self.cx.local_reads.has_room(group, offer).then_some(group)
+    }
+
+    /// Stages the offered reads, of which the `first` is admitted. Returns the bytes of their input.
+    pub(super) fn take_fast_path(&mut self, state: &mut Connection, first: Pending) -> usize {
+        let reads = &self.cx.local_reads.offer.reads;
+        for read in &reads[1..] {
+            state.batch.add(AccessMode::Read.on_slot(read.slot));
+        }
+        let &LocalRead { command, input_end, .. } = reads.last().expect("the first is there");
+        state.last_command = Some(command);
+        self.cx.local_reads.stage_offer(first);
+        input_end
     }
 
     /// Answers the batches of a frame that took the fast path.
     pub(crate) fn on_local_reads_reply(&mut self, reply: &ReplyView<'_>) {
         let is_answered = reply.head.outcome == Outcome::Ok;
-        let mut answers = reply.answers().filter(|_| is_answered);
-        for batch in self.cx.local_reads.take_answered(reply.head.request) {
-            self.end_local_batch(&batch, answers.clone());
-            answers.nth(batch.count - 1);
-        }
+        self.end_local_frame(reply.head.request, reply.answers().filter(|_| is_answered));
     }
 
     /// Returns when the oldest frame on the fast path is given up.
@@ -96,102 +150,98 @@ impl Gateway {
         while self.local_reads_deadline().is_some_and(|at| at <= self.cx.now)
             && let Some((request_id, _)) = self.cx.local_reads.oldest()
         {
-            for batch in self.cx.local_reads.take_answered(request_id) {
-                self.end_local_batch(&batch, std::iter::empty());
-            }
+            self.end_local_frame(request_id, std::iter::empty());
         }
+    }
+
+    fn end_local_frame<'a>(
+        &mut self,
+        request_id: u64,
+        mut answers: impl Iterator<Item = (Answer, &'a [u8])>,
+    ) {
+        let Some(frame) = self.cx.local_reads.take_answered(request_id) else { return };
+        let mut later = &frame.reads[..];
+        for &LocalBatch { first, count } in &frame.batches {
+            let reads = later.split_off(..count).expect("each batch has its reads");
+            let mut own = answers.by_ref().take(count);
+            self.end_local_batch(&first, reads, &mut own);
+            own.for_each(drop);
+        }
+        self.cx.local_reads.recycle(frame);
     }
 
     /// Writes a batch's replies as far as `answers` are plain and fit the pool, and puts the other reads back.
     fn end_local_batch<'a>(
         &mut self,
-        &LocalBatch { first, count }: &LocalBatch,
-        answers: impl Iterator<Item = (Answer, &'a [u8])> + Clone,
+        first: &Pending,
+        reads: &[LocalRead],
+        answers: impl Iterator<Item = (Answer, &'a [u8])>,
     ) {
         let cx = &mut self.cx;
         let timing = Timing { end: cx.wall_time(), elapsed: cx.now.since(first.start) };
         let Some(state) = cx.connections.get_mut(first.connection) else { return };
         let bytes_max =
             if cx.pool.is_tight(Part::Short) { cx.pool.own_bytes() } else { usize::MAX };
-        let values = answers.take(count).map_while(|(answer, value)| match answer.status {
-            Status::Ok if value.len() <= bytes_max => Some(Some(value)),
-            Status::NotFound => Some(None),
-            _ => None,
-        });
         let commands = state.batch.end_all_reads_but_first();
-        let mut unanswered = &commands[first.command_input_offset..];
-        for value in values.clone() {
-            let command = unanswered;
-            (_, unanswered) = split_get(command).expect("it was split before");
-            cx.stats.statistics.record_lookup(value.is_some());
-            cx.stats.record_with_args(state, first.command, timing, |_| Some(logged_args(command)));
-        }
-        if !unanswered.is_empty() {
-            state.input.put_back(unanswered);
-            state.batch.has_left_fast_path = true;
-        }
-        state.batch.recycle_raw_reads(commands);
         if state.replies.out.capacity() == 0 {
             state.replies.out = cx.outbox.spare_buffers.pop().unwrap_or_default();
         }
+        let (mut answered_count, statistics) = (0, &mut cx.stats.statistics);
+        let mut write =
+            |writer: &mut Writer<'_>, read: &LocalRead, (answer, value): (Answer, &[u8])| {
+                match answer.status {
+                    _ if value.len() > bytes_max => return false,
+                    Status::Ok if read.is_get => writer.bulk(value),
+                    Status::NotFound if read.is_get => writer.null(),
+                    // An error may come from a limit that the general path does not have.
+                    Status::Ok if value.first() != Some(&b'-') && writer.resp3(value).is_ok() => {}
+                    _ => return false,
+                }
+                if read.is_get {
+                    statistics.record_lookup(answer.status == Status::Ok);
+                } else {
+                    statistics.add_lookups(answer.number);
+                }
+                true
+            };
         state.complete(first.reply_position, false, |writer| {
-            values.for_each(|value| match value {
-                Some(value) => writer.bulk(value),
-                None => writer.null(),
-            });
+            answered_count =
+                reads.iter().zip(answers).take_while(|&(read, it)| write(writer, read, it)).count();
         });
+        let (input, mut start) = (&commands[first.command_input_offset..], 0);
+        for read in &reads[..answered_count] {
+            let args = |_: &Connection| Some(logged_args(&input[start..]));
+            cx.stats.record_with_args(state, read.command, timing, args);
+            start = read.input_end;
+        }
+        if answered_count < reads.len() {
+            state.input.put_back(&input[start..]);
+            state.batch.has_left_fast_path = true;
+        }
+        state.batch.recycle_raw_reads(commands);
         cx.resume_connection(first.connection);
     }
 }
 
-/// Splits a whole `GET` with an ordinary key off `bytes`, in the form that client libraries send. Returns its key and the rest.
+/// Returns the command that `args` call, if it is a read that one group can answer. It is most often the one `before`.
 #[inline]
-fn split_get(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    const LENGTH_DIGITS_MAX: usize = KEY_MAX.ilog10() as usize + 1;
-    let rest = bytes.strip_prefix(b"*2\r\n$3\r\n")?;
-    let rest = rest.strip_prefix(b"GET\r\n$").or_else(|| rest.strip_prefix(b"get\r\n$"))?;
-    let digits = rest.iter().take(LENGTH_DIGITS_MAX + 1).position(|&byte| byte == b'\r')?;
-    let length = usize::try_from(decimal::read(&rest[..digits])?).ok()?;
-    let (key, rest) = rest[digits..].strip_prefix(b"\r\n")?.split_at_checked(length)?;
-    (1..=KEY_MAX).contains(&length).then_some((key, rest.strip_prefix(b"\r\n")?))
+fn plain_read(before: Option<&'static Command>, args: Args<'_>) -> Option<&'static Command> {
+    let same = before.map(Command::container).filter(|it| it.is_named(args.at(0)));
+    let mut command = same.or_else(|| Command::for_client(args.at(0)))?;
+    if command.is_container() {
+        command = command.subcommand(args.get(1)?)?;
+    }
+    let is_plain = command.is_read()
+        && !command.has(SPECIAL_READS)
+        && command.arity_ok(args.len())
+        && matches!(execution_mode(command.id), ExecutionMode::RoutedByKeys);
+    is_plain.then_some(command)
 }
 
-/// Returns the arguments of the `GET` with which `bytes` begin, for the slow log.
+/// Returns the arguments of the read with which `bytes` begin, for the slow log.
 #[cold]
 fn logged_args(bytes: &[u8]) -> LoggedArgs {
     let mut parser = RequestParser::default();
-    parser.step(bytes, &IN_PLACE_PARSER_LIMITS).expect("it was split before");
+    parser.step(bytes, &IN_PLACE_PARSER_LIMITS).expect("it was parsed before");
     LoggedArgs::new(Args::new(&parser, bytes))
-}
-
-#[cfg(test)]
-mod tests {
-    use sunstar_wire::resp::ParseStep;
-
-    use super::*;
-
-    #[test]
-    fn whatever_is_split_as_a_get_is_one_for_the_parser() {
-        let mut random = fastrand::Rng::with_seed(1);
-        let mut split_count = 0;
-        for _ in 0..20_000 {
-            let key = "k".repeat(random.choice([0, 1, 9, 10, 300, KEY_MAX, KEY_MAX + 1]).unwrap());
-            let mut bytes = format!("*2\r\n$3\r\nGET\r\n${}\r\n{key}\r\n*", key.len()).into_bytes();
-            let at = random.usize(..bytes.len().min(24));
-            match random.u8(..4) {
-                0 => bytes[at] = random.choice(*b"*$\r\n0123-+gk").unwrap(),
-                1 => bytes.insert(at, random.choice(*b"\r\n01-").unwrap()),
-                2 => bytes.truncate(bytes.len() - at),
-                _ => {}
-            }
-            let Some((key, rest)) = split_get(&bytes) else { continue };
-            let mut parser = RequestParser::default();
-            let step = parser.step(&bytes, &IN_PLACE_PARSER_LIMITS);
-            assert_eq!(step, Ok(ParseStep::Command(bytes.len() - rest.len())));
-            assert!(parser.arguments(&bytes).eq([b"GET", key]));
-            assert!((1..=KEY_MAX).contains(&key.len()));
-            split_count += 1;
-        }
-        assert!(split_count > 3_000, "{split_count}");
-    }
 }

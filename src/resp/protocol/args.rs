@@ -85,6 +85,7 @@ impl<'a> Args<'a> {
     pub(crate) fn append_to(self, call: &mut Rope) {
         let longest = (0..self.len()).max_by_key(|&at| self.ranges[at].len());
         let (Some(buffer), Some(longest)) = (self.buffer, longest) else {
+            call.tail_buffer().reserve(self.encoded_size());
             return self.iter_from(0).for_each(|it| push_argument(call.tail_buffer(), it));
         };
         let all = self.ranges[0].start - size_of::<u32>()..self.ranges[self.len() - 1].end;

@@ -1,5 +1,6 @@
-//! Tests the fast path. Its answers are made by hand, and the general path leads to the fake cluster, so replies show their way.
+//! Tests the fast path. Its answers are made by hand, and the general path leads to the fake cluster, so replies show their path.
 
+use sunstar_base::call::arguments_of;
 use sunstar_base::{Index, SessionId};
 use sunstar_pool::Part;
 use sunstar_wire::client::{
@@ -30,23 +31,31 @@ fn begin(env: &mut Harness, client: ConnectionId, text: &str) {
     assert_eq!(env.take_replies(client), "");
 }
 
-/// Returns the ID and the keys of each frame that takes the fast path.
+/// Returns the ID and the keys or calls of each frame that takes the fast path.
 fn take_frames(env: &mut Harness) -> Vec<(u64, Vec<String>)> {
     let mut frames = Vec::new();
     env.gateway.cx.local_reads.send(env.now, |bytes| {
         let request = parse_request(&scan_trusted(bytes).expect("a frame")).expect("a request");
         let Request::Read(batch) = &request else { panic!("no read") };
-        let keys = batch.operations().map(|it| it.key.escape_ascii().to_string());
+        let keys = batch.operations().map(|it| match arguments_of(it.value) {
+            Some(call) => call.join(&b' ').escape_ascii().to_string(),
+            None => it.key.escape_ascii().to_string(),
+        });
         frames.push((request.id_and_group().0, keys.collect()));
     });
     frames
 }
 
 fn answer(env: &mut Harness, request: u64, outcome: Outcome, statuses: &[Status]) {
+    let answers: Vec<_> = statuses.iter().map(|&status| (status, "short")).collect();
+    answer_with(env, request, outcome, &answers);
+}
+
+fn answer_with(env: &mut Harness, request: u64, outcome: Outcome, answers: &[(Status, &str)]) {
     let mut builder = ReplyBuilder::new();
-    for &status in statuses {
+    for &(status, value) in answers {
         let answer = Answer { status, number: 0, index: Index(1), position: 0 };
-        builder.push(answer, (status == Status::Ok).then_some(b"short"));
+        builder.push(answer, (status == Status::Ok).then_some(value.as_bytes()));
     }
     let (group, session, leader) = (GroupId(1), SessionId(0), NodeId(0));
     let head = ReplyHead { request, group, outcome, session, leader, epoch: 0 };
@@ -55,7 +64,7 @@ fn answer(env: &mut Harness, request: u64, outcome: Outcome, statuses: &[Status]
 }
 
 #[test]
-fn clients_share_a_frame_and_each_goes_the_general_path_from_its_first_odd_answer() {
+fn clients_share_a_frame_and_each_takes_the_general_path_from_its_first_odd_answer() {
     let (mut env, [first, second]) = start();
     begin(&mut env, first, &gets(&["{a}3", "{a}1", "{a}2"]));
     begin(&mut env, second, &gets(&["{a}2", "{a}1"]));
@@ -73,7 +82,7 @@ fn clients_share_a_frame_and_each_goes_the_general_path_from_its_first_odd_answe
 }
 
 #[test]
-fn a_refused_or_overdue_frame_goes_the_general_path_and_a_late_answer_is_ignored() {
+fn a_refused_or_overdue_frame_takes_the_general_path_and_a_late_answer_is_ignored() {
     let (mut env, [client]) = start();
     let pipeline = gets(&["{a}1", "{a}2"]);
     begin(&mut env, client, &pipeline);
@@ -97,7 +106,7 @@ fn a_refused_or_overdue_frame_goes_the_general_path_and_a_late_answer_is_ignored
 
 /// The pool is tight only while the read is in flight, so the fast path would be open again at every attempt.
 #[test]
-fn a_read_whose_reply_had_no_room_is_repeated_the_general_path() {
+fn a_read_whose_reply_had_no_room_is_repeated_on_the_general_path() {
     let (mut env, [client]) = start();
     let (key, value) = (format!("{{a}}{}", "k".repeat(4_000)), "v".repeat(1 << 20));
     assert_eq!(env.send(client, &encode(&["SET", &key, &value])), "+OK\r\n");
@@ -117,7 +126,7 @@ fn a_read_whose_reply_had_no_room_is_repeated_the_general_path() {
 }
 
 #[test]
-fn only_a_batch_of_plain_gets_to_one_group_that_is_led_here_takes_it() {
+fn only_a_batch_of_plain_reads_of_one_group_that_is_led_here_takes_it() {
     let (mut env, [client]) = start();
     let map = env.gateway.topology().map.clone();
     let group_of = |key: &str| map.group_of(Slot::of_key(key.as_bytes()));
@@ -125,7 +134,12 @@ fn only_a_batch_of_plain_gets_to_one_group_that_is_led_here_takes_it() {
     let get = gets(&["{a}1"]);
     for (text, replies) in [
         (gets(&["{a}1", other.expect("three groups")]), format!("{USUAL}$-1\r\n")),
-        (format!("{get}PING\r\n"), format!("{USUAL}+PONG\r\n")),
+        (format!("{get}PING\r\n{get}"), format!("{USUAL}+PONG\r\n{USUAL}")),
+        (format!("{get}SET {{a}}2 usual\r\n"), format!("{USUAL}+OK\r\n")),
+        (
+            format!("{get}GET\r\n"),
+            format!("{USUAL}-ERR wrong number of arguments for 'get' command\r\n"),
+        ),
         ("MULTI\r\n".to_owned(), "+OK\r\n".to_owned()),
         (get.clone(), "+QUEUED\r\n".to_owned()),
         ("DISCARD\r\nCLIENT REPLY SKIP\r\n".to_owned(), "+OK\r\n".to_owned()),
@@ -155,4 +169,32 @@ fn each_slow_read_is_logged_with_its_key_and_a_client_may_leave_meanwhile() {
     assert_eq!(env.take_replies(client), SHORT.repeat(2));
     assert!(env.gateway.cx.connections.get(leaving).is_none());
     env.check_contains(client, "SLOWLOG GET 1\r\n", &gets(&["{a}2"]));
+}
+
+#[test]
+fn reads_of_any_kind_and_database_share_a_batch_until_one_fails() {
+    let (mut env, [client]) = start();
+    begin(
+        &mut env,
+        client,
+        "hget {a}h f\r\nGET {a}1\r\nXINFO STREAM {a}s\r\nSTRLEN {a}1\r\nGET {a}2\r\nPING\r\n",
+    );
+    let calls = ["HGET {a}h f", "{a}1", "XINFO STREAM {a}s", "STRLEN {a}1", "{a}2"];
+    assert_eq!(take_frames(&mut env), [(1, calls.map(String::from).to_vec())]);
+    let replies = ["_\r\n", "short", "%0\r\n", ":5\r\n", "short"].map(|it| (Status::Ok, it));
+    answer_with(&mut env, 1, Outcome::Ok, &replies);
+    assert_eq!(env.take_replies(client), format!("$-1\r\n{SHORT}*0\r\n:5\r\n{SHORT}+PONG\r\n"));
+    env.check_contains(client, "INFO commandstats\r\n", "cmdstat_xinfo|stream:calls=1,");
+
+    begin(&mut env, client, "HLEN {a}h\r\nEXISTS {a}1\r\nGET {a}2\r\n");
+    assert_eq!(take_frames(&mut env).len(), 1);
+    let replies = [":7\r\n", "-ERR too long for a frame\r\n", "short"].map(|it| (Status::Ok, it));
+    answer_with(&mut env, 2, Outcome::Ok, &replies);
+    let replies = env.take_replies(client);
+    assert!(replies.starts_with(":7\r\n") && replies.ends_with(USUAL), "{replies}");
+    assert!(!replies.contains("too long"), "{replies}");
+
+    assert_eq!(env.send(client, "SELECT 3\r\n"), "+OK\r\n");
+    begin(&mut env, client, "GET {a}1\r\n");
+    assert_eq!(take_frames(&mut env), [(3, vec!["IN 3 GET {a}1".to_owned()])]);
 }

@@ -5,7 +5,7 @@ use std::{iter, mem};
 use sunstar_base::limits::{
     CALL_MAX, CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX,
 };
-use sunstar_base::{GroupId, Sequence, SessionId, SessionOwner};
+use sunstar_base::{GroupId, Sequence, SessionId, SessionOwner, Slot};
 
 use super::request::EncodedOperation;
 use super::{Operation, OperationKind, Voucher};
@@ -157,6 +157,24 @@ impl RequestBuilder {
     pub fn push_get(&mut self, key: &[u8]) {
         let (sequence, kind) = (Sequence(0), OperationKind::Get);
         self.push(&Operation { sequence, kind, flags: 0, key, value: &[], expected: &[] });
+    }
+
+    /// Adds a call that reads keys of `slot`, and whose reply must fit a frame.
+    ///
+    /// # Panics
+    /// As `push`.
+    #[inline]
+    pub fn push_read_call(&mut self, slot: Slot, call: &[u8]) {
+        let (sequence, kind, key) =
+            (Sequence(0), OperationKind::Call, &slot.number().to_le_bytes());
+        self.push(&Operation {
+            sequence,
+            kind,
+            flags: super::FLAG_BY_SLOT,
+            key,
+            value: call,
+            expected: &[],
+        });
     }
 
     /// Appends a `Write` frame to `out`. The builder keeps the commands until `clear`.
