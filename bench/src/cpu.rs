@@ -55,12 +55,23 @@ pub(crate) fn during_each<T>(
 /// # Errors
 /// If one of them is gone.
 pub(crate) fn await_idle(processes: &[u32], timeout: Duration) -> Result<(), BenchError> {
-    const WINDOW: Duration = Duration::from_millis(50);
+    await_idle_for(processes, Duration::from_millis(50), timeout)
+}
+
+/// Like `await_idle`, for processes that need to be nearly idle only for `window`.
+///
+/// # Errors
+/// If one of them is gone.
+pub(crate) fn await_idle_for(
+    processes: &[u32],
+    window: Duration,
+    timeout: Duration,
+) -> Result<(), BenchError> {
     let began = Instant::now();
     loop {
         let before = of(processes)?;
-        std::thread::sleep(WINDOW);
-        if of(processes)?.saturating_sub(before) < WINDOW / 5 || began.elapsed() >= timeout {
+        std::thread::sleep(window);
+        if of(processes)?.saturating_sub(before) < window / 5 || began.elapsed() >= timeout {
             return Ok(());
         }
     }

@@ -36,27 +36,34 @@ pub(crate) struct Options {
     /// The sunstar program; without it, built by cargo, or the one beside this program.
     #[arg(long)]
     pub(crate) sunstar: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) valkey: ValkeyPrograms,
+}
+
+/// The flag that locates Valkey.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ValkeyPrograms {
     /// The directory with valkey-server and valkey-benchmark; without it, they are sought in PATH.
     #[arg(long, value_name = "DIRECTORY")]
     valkey: Option<PathBuf>,
 }
 
-impl Options {
+impl ValkeyPrograms {
     /// Returns Valkey's version, having made sure that both of its programs will do.
     ///
     /// # Errors
     /// `Missing`, with what to install.
-    pub(crate) fn valkey_version(&self) -> Result<String, BenchError> {
+    pub(crate) fn version(&self) -> Result<String, BenchError> {
         let remedy = "install Valkey 9.1 or later (https://valkey.io/download), or name the \
                       directory of its programs with --valkey";
-        let server = consult(&self.valkey_program("server"), "--version", remedy)?;
-        if !consult(&self.valkey_program("benchmark"), "--help", remedy)?.contains("--duration") {
+        let server = consult(&self.program("server"), "--version", remedy)?;
+        if !consult(&self.program("benchmark"), "--help", remedy)?.contains("--duration") {
             return Err(BenchError::Missing(format!("`valkey-benchmark` is too old; {remedy}")));
         }
         Ok(version_in(&server).to_owned())
     }
 
-    fn valkey_program(&self, name: &str) -> PathBuf {
+    pub(crate) fn program(&self, name: &str) -> PathBuf {
         self.valkey.clone().unwrap_or_default().join(format!("valkey-{name}"))
     }
 }
@@ -107,7 +114,7 @@ impl Rig {
     /// If it does not start.
     pub(crate) fn start_valkey(&self) -> Result<(TempDir, Redis), BenchError> {
         let directory = directory_in(&self.options.dir)?;
-        let (program, is_synced, tls) = (self.options.valkey_program("server"), true, false);
+        let (program, is_synced, tls) = (self.options.valkey.program("server"), true, false);
         let server = Redis::start(&program, directory.path(), is_synced, tls, &self.interrupt)?;
         Ok((directory, server))
     }
@@ -236,7 +243,7 @@ impl Rig {
         length: Length,
         line: &str,
     ) -> Result<Drove, BenchError> {
-        let program = self.options.valkey_program("benchmark");
+        let program = self.options.valkey.program("benchmark");
         benchmark::run(&program, address, length, line.split(' '), &self.interrupt)
     }
 }

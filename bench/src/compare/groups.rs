@@ -47,7 +47,7 @@ impl FromStr for Layout {
 
 /// Measures and prints.
 pub(super) fn run(options: &Options) -> Result<(), BenchError> {
-    options.rig.valkey_version()?;
+    options.rig.valkey.version()?;
     let rig = Rig::new(&options.rig)?;
     for &layout in &options.layouts {
         rig.interrupt.explain(measure(&rig, layout))?.print(layout.shape());

@@ -36,7 +36,7 @@ impl Options {
     /// # Errors
     /// `Missing`, with what to install.
     pub(crate) fn peers(&self, rig: &rig::Options) -> Result<String, BenchError> {
-        let mut peers = vec![format!("Valkey {}", rig.valkey_version()?)];
+        let mut peers = vec![format!("Valkey {}", rig.valkey.version()?)];
         if self.workloads().contains(&Workload::Bullmq) {
             peers.push(format!("BullMQ {}", BullMq::version()?));
         }

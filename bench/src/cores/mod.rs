@@ -49,7 +49,7 @@ pub(crate) struct Growth {
 /// # Errors
 /// If a program or a right is missing, or a command fails.
 pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
-    options.rig.valkey_version()?;
+    options.rig.valkey.version()?;
     let rig = Rig::new(&options.rig)?;
     let growth = rig.interrupt.explain(measure(&rig, options.cores.into()))?;
     for (system, name) in growth.systems.iter().enumerate() {

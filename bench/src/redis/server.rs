@@ -197,10 +197,14 @@ pub(crate) fn used_memory(address: SocketAddr) -> Result<u64, BenchError> {
 /// A number from a section of `INFO`.
 fn info(address: SocketAddr, section: &str, name: &str) -> Result<u64, BenchError> {
     let reply = query(address, &format!("INFO {section}"))?;
-    let value = reply.split_once(&format!("{name}:")).map(|(_, rest)| rest);
-    value
-        .and_then(|rest| rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok())
+    number_in(&reply, name)
         .ok_or_else(|| BenchError::Failed(format!("INFO at {address} has no {name}: {reply}")))
+}
+
+/// The field `name` of a reply to `INFO`.
+pub(crate) fn number_in(info: &str, name: &str) -> Option<u64> {
+    let (_, rest) = info.split_once(&format!("{name}:"))?;
+    rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()
 }
 
 /// Like `ask`, but an error reply fails too.

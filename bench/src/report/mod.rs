@@ -124,7 +124,7 @@ impl Section {
 
     /// Names and versions of the other programs that it needs.
     fn peer(self, options: &Options) -> Result<Option<String>, BenchError> {
-        let valkey = || options.rig.valkey_version();
+        let valkey = || options.rig.valkey.version();
         Ok(match self {
             Self::Valkey => Some(options.beside_valkey.peers(&options.rig)?),
             Self::Overwrites | Self::Memory => Some(format!("Valkey {}", valkey()?)),
