@@ -32,6 +32,7 @@ mod snapshot;
 mod soak;
 mod standstill;
 mod turns;
+mod wide;
 
 use std::process::ExitCode;
 
@@ -52,6 +53,8 @@ enum Command {
     /// The same work for Sunstar and for another system, in turns, on the same disk.
     #[command(subcommand)]
     Compare(compare::Against),
+    /// The CPU time of every command of the table, on one node beside Valkey.
+    Wide(wide::Options),
     /// The server beside the floor: three processes that only replicate and make durable.
     #[cfg(feature = "server")]
     Floor(floor::Options),
@@ -105,6 +108,7 @@ fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Report(options) => report::run(&options),
         Command::Compare(against) => compare::run(&against),
+        Command::Wide(options) => wide::run(&options),
         #[cfg(feature = "server")]
         Command::Floor(options) => floor::run(&options),
         #[cfg(feature = "server")]
