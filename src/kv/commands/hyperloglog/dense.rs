@@ -13,58 +13,64 @@ pub(super) fn set_register(packed: &mut [u8], index: u16, value: u8) {
     *bytes = pack(registers);
 }
 
+/// The bytes that [`merge`] takes at a time: whole vectors, and whole groups of three.
+const BLOCK: usize = 768;
+
 /// Raises each register of `packed` to that of `other`.
+///
+/// Each byte has the end of one register in its low bits, and the start of the next above them. So a byte of the result
+/// follows from two neighbours in each source, and nothing needs to be unpacked.
 #[multiversion(targets("x86_64+avx2"))]
 pub(super) fn merge(packed: &mut [u8], other: &[u8]) {
-    for (own, other) in packed.as_chunks_mut().0.iter_mut().zip(other.as_chunks().0) {
-        let (one, other) = (unpack(*own), unpack(*other));
-        *own = pack([
-            one[0].max(other[0]),
-            one[1].max(other[1]),
-            one[2].max(other[2]),
-            one[3].max(other[3]),
-        ]);
+    const LOW: [u8; BLOCK] = repeat([0x3f, 0x0f, 0x03]);
+    /// The bits of the next byte that continue a byte's high bits.
+    const CONTINUED: [u8; BLOCK] = repeat([0x0f, 0x03, 0]);
+    for (own, other) in
+        packed.as_chunks_mut::<BLOCK>().0.iter_mut().zip(other.as_chunks::<BLOCK>().0)
+    {
+        let (mut one, mut two) = ([0; BLOCK + 1], [0; BLOCK + 1]);
+        one[..BLOCK].copy_from_slice(own);
+        two[..BLOCK].copy_from_slice(other);
+        for at in 0..BLOCK {
+            let ends = (one[at + 1] & CONTINUED[at], two[at + 1] & CONTINUED[at]);
+            let first = if ends.0 >= ends.1 { one[at] } else { 0 };
+            let second = if ends.1 >= ends.0 { two[at] } else { 0 };
+            let high = (first & !LOW[at]).max(second & !LOW[at]);
+            own[at] = high | (one[at] & LOW[at]).max(two[at] & LOW[at]);
+        }
     }
 }
 
-/// Returns how many registers have each value.
-///
-/// Nearly all have one of a dozen values. A pass of vector comparisons for each of those is quicker than one scalar pass.
-#[multiversion(targets("x86_64+avx2"))]
+/// Returns how many registers have each value. They are counted in pairs, which halves the counters' updates.
 pub(super) fn histogram(packed: &[u8]) -> [u16; 64] {
-    /// The registers that are unpacked at a time. A byte must be able to count a lane of them.
-    const BLOCK: usize = 4_096;
-    const LANES: usize = 32;
-    let mut counts = [0; 64];
-    for bytes in packed.as_chunks::<{ BLOCK / 4 * 3 }>().0 {
-        let mut block = [0; BLOCK];
-        for (registers, bytes) in block.as_chunks_mut().0.iter_mut().zip(bytes.as_chunks().0) {
-            *registers = unpack(*bytes);
+    let mut pairs = [0_u16; 64 * 64];
+    for &[a, b, c] in packed.as_chunks().0 {
+        let [a, b, c] = [usize::from(a), usize::from(b), usize::from(c)];
+        for pair in [a | (b & 15) << 8, b >> 4 | c << 4] {
+            pairs[pair] = pairs[pair].wrapping_add(1);
         }
-        let least = block.iter().copied().fold(u8::MAX, u8::min);
-        let most = block.iter().copied().fold(0, u8::max);
-        for value in least..=most {
-            let mut lanes = [0_u8; LANES];
-            for registers in block.as_chunks::<LANES>().0 {
-                for lane in 0..LANES {
-                    lanes[lane] = lanes[lane].wrapping_add(u8::from(registers[lane] == value));
-                }
-            }
-            counts[usize::from(value)] +=
-                lanes.into_iter().map(u16::from).fold(0, u16::wrapping_add);
-        }
+    }
+    let mut counts = [0_u16; 64];
+    for (second, row) in pairs.as_chunks::<64>().0.iter().enumerate() {
+        counts.iter_mut().zip(row).for_each(|(count, &it)| *count = count.wrapping_add(it));
+        counts[second] += row.iter().copied().fold(0, u16::wrapping_add);
     }
     counts
 }
 
-#[expect(clippy::inline_always, reason = "each version of a loop must compile it for its own CPU")]
-#[inline(always)]
+const fn repeat(group: [u8; 3]) -> [u8; BLOCK] {
+    let (mut block, mut at) = ([0; BLOCK], 0);
+    while at < BLOCK {
+        block[at] = group[at % 3];
+        at += 1;
+    }
+    block
+}
+
 const fn unpack([a, b, c]: [u8; 3]) -> [u8; 4] {
     [a & 63, (a >> 6 | b << 2) & 63, (b >> 4 | c << 4) & 63, c >> 2]
 }
 
-#[expect(clippy::inline_always, reason = "each version of a loop must compile it for its own CPU")]
-#[inline(always)]
 const fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
     [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
 }
