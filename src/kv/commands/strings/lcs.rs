@@ -4,7 +4,7 @@ use crate::calls::arguments::parse_int;
 use crate::calls::failure::{SYNTAX, static_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
-/// The limit on byte pairs that `LCS` compares. Reaching it takes about 10 ms and 16 MiB.
+/// The limit on byte pairs that `LCS` compares. It is part of an entry's effect.
 const TABLE_CELLS_MAX: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,7 +60,7 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     }
     let (first, second) = (&*first.bytes(), &*second.bytes());
     let lengths = LcsTable::compute(first, second);
-    let total = lengths.at(first.len(), second.len()) as usize;
+    let total = lengths.total();
     if options.length_only {
         reply.integer_usize(total);
         return Ok(());
@@ -94,32 +94,52 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     Ok(())
 }
 
-/// The length of the longest common subsequence of each pair of prefixes.
+/// The length of the longest common subsequence of each pair of prefixes, as one bit: whether it grows with the last
+/// byte of the second prefix.
+///
+/// Source: Crochemore and others, "A fast and practical bit-vector algorithm for the longest common subsequence problem".
 struct LcsTable {
-    cells: Vec<u32>,
-    /// The cells of one row: one for each prefix of the second value.
+    /// A row for each prefix of the first value. A bit is clear where the length grows.
+    words: Vec<u64>,
     row_len: usize,
 }
 
 impl LcsTable {
     fn compute(first: &[u8], second: &[u8]) -> Self {
-        let row_len = second.len() + 1;
-        let mut lengths = Self { cells: vec![0; (first.len() + 1) * row_len], row_len };
-        for i in 1..=first.len() {
-            sunstar_meter::charge(4 + row_len as u64 / 2);
-            for j in 1..row_len {
-                lengths.cells[i * row_len + j] = if first[i - 1] == second[j - 1] {
-                    lengths.at(i - 1, j - 1) + 1
-                } else {
-                    lengths.at(i - 1, j).max(lengths.at(i, j - 1))
-                };
+        let row_len = second.len().div_ceil(64);
+        // For each byte of the first value, a row of its places in the second. All other bytes share row 0.
+        let (mut row_of, mut row_count) = ([0; 256], 1);
+        for &byte in first {
+            if row_of[usize::from(byte)] == 0 {
+                (row_of[usize::from(byte)], row_count) = (row_count, row_count + 1);
             }
         }
-        lengths
+        let mut places = vec![0_u64; row_count * row_len];
+        for (at, &byte) in second.iter().enumerate() {
+            places[row_of[usize::from(byte)] * row_len + at / 64] |= 1 << (at % 64);
+        }
+        let mut words = vec![u64::MAX; (first.len() + 1) * row_len];
+        for (i, &byte) in first.iter().enumerate() {
+            sunstar_meter::charge(4 + (second.len() as u64).div_ceil(2));
+            let (above, row) = words[i * row_len..][..2 * row_len].split_at_mut(row_len);
+            let (places, mut carry) = (&places[row_of[usize::from(byte)] * row_len..], false);
+            for ((word, &above), &places) in row.iter_mut().zip(&*above).zip(places) {
+                (*word, carry) = above.carrying_add(above & places, carry);
+                *word |= above & !places;
+            }
+        }
+        Self { words, row_len }
     }
 
-    fn at(&self, i: usize, j: usize) -> u32 {
-        self.cells[i * self.row_len + j]
+    /// Returns the length for the whole values.
+    fn total(&self) -> usize {
+        let last_row = &self.words[self.words.len() - self.row_len..];
+        last_row.iter().map(|word| word.count_zeros() as usize).sum()
+    }
+
+    /// Whether the prefixes of `i` and `j` bytes have more in common than those of `i` and `j - 1`.
+    fn grows(&self, i: usize, j: usize) -> bool {
+        self.words[i * self.row_len + (j - 1) / 64] >> ((j - 1) % 64) & 1 == 0
     }
 
     /// Returns the runs of the same longest common subsequence that Redis finds, in reverse order.
@@ -136,12 +156,39 @@ impl LcsTable {
                     }
                     _ => matches.push(Match { start_in_first: i, start_in_second: j, length: 1 }),
                 }
-            } else if self.at(i - 1, j) > self.at(i, j - 1) {
+            } else if self.grows(i, j) {
                 i -= 1;
             } else {
                 j -= 1;
             }
         }
         matches
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bits_agree_with_a_table_of_lengths() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..300 {
+            let letters = random.u8(1..6);
+            let [first, second] = [(); 2].map(|()| {
+                (0..random.usize(..200)).map(|_| random.u8(..letters)).collect::<Vec<_>>()
+            });
+            let bits = LcsTable::compute(&first, &second);
+            let mut lengths = vec![vec![0; second.len() + 1]; first.len() + 1];
+            for i in 1..=first.len() {
+                for j in 1..=second.len() {
+                    let diagonal =
+                        lengths[i - 1][j - 1] + usize::from(first[i - 1] == second[j - 1]);
+                    lengths[i][j] = diagonal.max(lengths[i - 1][j]).max(lengths[i][j - 1]);
+                    assert_eq!(bits.grows(i, j), lengths[i][j] > lengths[i][j - 1]);
+                }
+            }
+            assert_eq!(bits.total(), lengths[first.len()][second.len()]);
+        }
     }
 }
