@@ -153,7 +153,11 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     /// Consumes the pattern's next token. Returns `None` at a star or at the end.
-    #[inline]
+    #[expect(
+        clippy::inline_always,
+        reason = "a token that is returned through memory stalls the CPU"
+    )]
+    #[inline(always)]
     fn next_token(&mut self, pattern: &mut &[u8]) -> MatchResult<Option<Token>> {
         let (token, rest) = match *pattern {
             [] | [b'*', ..] => return Ok(None),

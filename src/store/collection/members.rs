@@ -20,6 +20,9 @@ const FIND_CPU_COST: u64 = 10;
 /// The memory that is counted for a [`Member`]. Replicas must agree on it, so it is no `size_of`.
 const MEMBER_BYTES: usize = 40;
 
+/// A result of this many members needs only one allocation.
+const SMALL_RESULT: usize = 24;
+
 /// A member of a set or sorted set.
 #[derive(Clone, Copy, Debug)]
 pub struct Member<'a> {
@@ -106,8 +109,8 @@ impl<'a> MemberFinder<'a> {
 
 impl<'a> Members<'a> {
     /// Begins the members of a set or sorted set.
-    pub const fn new(kind: Kind) -> Self {
-        Self { kind, list: Vec::new(), name_bytes: 0 }
+    pub fn new(kind: Kind) -> Self {
+        Self { kind, list: Vec::with_capacity(SMALL_RESULT), name_bytes: 0 }
     }
 
     /// Adds a member that follows all others.

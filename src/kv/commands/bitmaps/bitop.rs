@@ -8,7 +8,7 @@ use sunstar_meter as meter;
 use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
-use self::Operator::{CombineAllSources, ExactlyOne, FirstWithUnionOfRest};
+use self::Operator::{CombineAllSources, ExactlyOne, FirstWithUnionOfRest, Not};
 use super::vectors::{Join, join};
 use crate::calls::failure::{SYNTAX, owned_error, static_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
@@ -21,8 +21,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy)]
 enum Operator {
-    /// Folds all sources into a result that is initially filled with the given byte.
-    CombineAllSources(u8, Join),
+    Not,
+    CombineAllSources(Join),
     /// Combines the first source with the union of the other sources.
     FirstWithUnionOfRest(Join),
     /// Keeps the bits that are set in exactly one source.
@@ -64,10 +64,10 @@ impl Operator {
     fn parse(name: &[u8], sources: usize, rules: ReplayRules) -> Outcome<Self> {
         let name = name.to_ascii_uppercase();
         let operator = match &name[..] {
-            b"AND" => CombineAllSources(0xff, Join::And),
-            b"OR" => CombineAllSources(0, Join::Or),
-            b"XOR" => CombineAllSources(0, Join::Xor),
-            b"NOT" if sources == 1 => CombineAllSources(0, Join::NotSource),
+            b"AND" => CombineAllSources(Join::And),
+            b"OR" => CombineAllSources(Join::Or),
+            b"XOR" => CombineAllSources(Join::Xor),
+            b"NOT" if sources == 1 => Not,
             b"NOT" => {
                 return Err(static_error("ERR BITOP NOT must be called with a single source key."));
             }
@@ -91,9 +91,13 @@ impl Operator {
     fn apply(self, sources: &[StrRef<'_>], range: &Range<usize>) -> Outcome<Vec<u8>> {
         let zeros = || vec![0; range.len()];
         match self {
-            CombineAllSources(neutral, operation) => {
-                combine_source_bitmaps(vec![neutral; range.len()], sources, range, operation)
-            }
+            Not => combine_source_bitmaps(zeros(), sources, range, Join::NotSource),
+            CombineAllSources(operation) => combine_source_bitmaps(
+                copy_bitmap(&sources[0], range)?,
+                &sources[1..],
+                range,
+                operation,
+            ),
             FirstWithUnionOfRest(operation) => {
                 let others = combine_source_bitmaps(zeros(), &sources[1..], range, Join::Or)?;
                 combine_source_bitmaps(others, &sources[..1], range, operation)
@@ -121,10 +125,8 @@ fn combine_source_bitmaps(
     operation: Join,
 ) -> Outcome<Vec<u8>> {
     for source in sources {
-        meter::charge_bytes(4, range.len());
-        work::check_work_limits(0)?;
         let mut rest = &mut result[..];
-        for block in source.slices(range.start.min(source.len())..range.end.min(source.len())) {
+        for block in source.slices(charge_read(source, range)?) {
             join(
                 rest.split_off_mut(..block.len()).expect("the blocks lie in the range"),
                 block,
@@ -134,4 +136,19 @@ fn combine_source_bitmaps(
         join(rest, &vec![0; rest.len()], operation);
     }
     Ok(result)
+}
+
+/// Returns `range` of `source`, padded with zeros.
+fn copy_bitmap(source: &StrRef<'_>, range: &Range<usize>) -> Outcome<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(range.len());
+    source.slices(charge_read(source, range)?).for_each(|block| bytes.extend_from_slice(block));
+    bytes.resize(range.len(), 0);
+    Ok(bytes)
+}
+
+/// Charges for `range` of `source`, and returns the part of it that `source` has.
+fn charge_read(source: &StrRef<'_>, range: &Range<usize>) -> Outcome<Range<usize>> {
+    meter::charge_bytes(4, range.len());
+    work::check_work_limits(0)?;
+    Ok(range.start.min(source.len())..range.end.min(source.len()))
 }

@@ -11,7 +11,7 @@ fn the_counts_of_pages_follow_every_change_and_its_undoing() {
             0 => "redis.call('flushdb')".to_owned(),
             1 => "redis.call('flushall')".to_owned(),
             2 if step > 400 => "redis.call('swapdb', 0, 1)".to_owned(),
-            ..12 => format!("redis.call('del', 'k{key}')"),
+            3..12 => format!("redis.call('del', 'k{key}')"),
             _ => format!("redis.call('set', 'k{key}', 1)"),
         };
         // A string beyond the limit undoes the whole script.
