@@ -103,7 +103,8 @@ impl Contest {
         };
         let client_cpu = cpu::own().saturating_sub(client_before);
         let server_cpu = settled_cpu(server.pid)?.saturating_sub(server_before);
-        let changes = changes_before.map(|before| Ok(changes(&mut resp)?.saturating_sub(before)));
+        let changes =
+            changes_before.map(|before| changes(&mut resp).map(|it| it.saturating_sub(before)));
         Ok(Turn { server_cpu, client_cpu, replies, changes: changes.transpose()? })
     }
 
