@@ -109,6 +109,16 @@ struct Matcher<'a, F> {
 
 impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     fn run(&mut self, mut pattern: &[u8], mut text: &[u8]) -> MatchResult<bool> {
+        // Most patterns begin with plain bytes, and most texts differ there. Tokens would take several times as long.
+        while let Some(byte) =
+            pattern.first().filter(|it| !matches!(it, b'*' | b'?' | b'[' | b'\\'))
+        {
+            self.charge_steps(1)?;
+            pattern = &pattern[1..];
+            if text.split_off_first() != Some(byte) {
+                return Ok(false);
+            }
+        }
         while let Some(token) = self.next_token(&mut pattern)? {
             match text.split_off_first() {
                 Some(&byte) if token.matches(byte) => {}
@@ -153,11 +163,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     /// Consumes the pattern's next token. Returns `None` at a star or at the end.
-    #[expect(
-        clippy::inline_always,
-        reason = "a token that is returned through memory stalls the CPU"
-    )]
-    #[inline(always)]
+    #[inline]
     fn next_token(&mut self, pattern: &mut &[u8]) -> MatchResult<Option<Token>> {
         let (token, rest) = match *pattern {
             [] | [b'*', ..] => return Ok(None),
