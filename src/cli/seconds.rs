@@ -54,7 +54,9 @@ fn reject_ambiguous_unit(text: &str) -> Result<(), &'static str> {
 /// Reads a bare number of seconds, or terms with units in either case. The unit `M` is therefore minutes.
 fn read(text: &str) -> Option<Duration> {
     let lowercase = text.trim().to_ascii_lowercase();
-    if let Ok(seconds) = lowercase.parse() {
+    if let Ok(seconds) = lowercase.parse::<f64>()
+        && seconds.is_sign_positive()
+    {
         return Duration::try_from_secs_f64(seconds).ok();
     }
     // `humantime` gets one term at a time, because its own sum can overflow and panic.
@@ -104,6 +106,7 @@ mod tests {
         assert_eq!(parse_duration("10s"), Ok(Duration::from_secs(10)));
         assert_eq!(parse_duration("1.5"), Ok(Duration::from_millis(1_500)));
         assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
+        assert!(parse_setting("-0").is_err());
         assert_eq!(parse_duration("2m"), Ok(Duration::from_mins(2)));
         assert_eq!(parse_duration("9999999999999999999"), Ok(DURATION_MAX));
         assert_eq!(parse_duration("1.5h"), parse_duration("1h 30min"));
