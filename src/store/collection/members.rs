@@ -39,6 +39,7 @@ pub struct Member<'a> {
 pub struct MemberFinder<'a>(Finder<'a>);
 
 enum Finder<'a> {
+    Direct(&'a Collection<'a>),
     Packed(std::iter::Peekable<std::vec::IntoIter<Member<'a>>>),
     Large(&'a Tree, SearchHint<'a>),
 }
@@ -91,11 +92,17 @@ impl Collection<'_> {
 }
 
 impl<'a> MemberFinder<'a> {
+    /// Returns a finder that looks each member up by itself, and so takes no memory.
+    pub const fn direct(collection: &'a Collection<'a>) -> Self {
+        Self(Finder::Direct(collection))
+    }
+
     /// Returns the score of the member with `wanted`'s name, if there is one.
     #[inline]
     pub fn score_of(&mut self, wanted: &Member<'a>) -> Option<f64> {
         meter::charge_bytes(FIND_CPU_COST, wanted.name.len());
         match &mut self.0 {
+            Finder::Direct(collection) => collection.score(wanted.name),
             Finder::Packed(members) => {
                 while members.next_if(|it| it.compare(wanted).is_lt()).is_some() {}
                 members.next_if(|it| it.compare(wanted).is_eq()).map(|it| it.score)

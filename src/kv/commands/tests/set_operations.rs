@@ -74,3 +74,15 @@ fn replies_and_results_are_those_of_version_9() {
         hosts[1].clone_via_snapshot();
     }
 }
+
+#[test]
+fn a_filter_by_very_many_small_sets_copies_few_of_them() {
+    let mut host = TestHost::with_limits(atomicity::SMALL_LIMITS);
+    let members = |count| (0..count).map(|it| format!(" m{it}")).collect::<Vec<_>>().concat();
+    host.send(&format!("SADD {{t}}all{}", members(128)));
+    for (count, sources) in [(1, 2_000), (20, 200)] {
+        host.send(&format!("SADD {{t}}few{}", members(count)));
+        let command = format!("SINTERSTORE {{t}}out {{t}}few{}", " {t}all".repeat(sources));
+        assert_eq!(host.send(&command), format!(":{count}"));
+    }
+}

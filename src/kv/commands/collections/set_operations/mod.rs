@@ -9,13 +9,19 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
 use sunstar_store::collection::Kind::Set;
-use sunstar_store::collection::{Member, Members};
+use sunstar_store::collection::{Member, MemberFinder, Members};
 
 use self::query::{OutputMode, SetOperation, SetOperator, nan_to_zero};
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// The limits on work and memory are checked once for this many members that are read or looked for.
 const STEPS_PER_CHECK: usize = 256;
+
+/// So few members are looked up one by one, which costs less than sorting a packed source.
+const DIRECT_LOOKUPS_MAX: usize = 16;
+
+/// Only so many sources are walked beside the first. That bounds the memory of their sorted copies.
+const WALKED_SOURCES_MAX: usize = 16;
 
 /// The metered cost, in instructions, of moving a member through one level of a union's heap.
 const HEAP_LEVEL_COST: u64 = 4;
@@ -129,7 +135,10 @@ impl SetOperation<'_> {
             for (at, other) in others.iter().enumerate() {
                 lookups += 1;
                 let is_new = at == finders.len();
-                if is_new {
+                if is_new && (first.members.len() <= DIRECT_LOOKUPS_MAX || at >= WALKED_SOURCES_MAX)
+                {
+                    finders.push(MemberFinder::direct(&other.members));
+                } else if is_new {
                     finders.push(other.members.member_finder());
                     walk_bytes += other.members.member_walk_bytes();
                 }
