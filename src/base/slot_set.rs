@@ -29,11 +29,6 @@ impl SlotSet {
         self.words[slot.position() / 64] |= 1 << (slot.position() % 64);
     }
 
-    /// Adds the slots of another set.
-    pub fn insert_all(&mut self, other: &Self) {
-        self.words.iter_mut().zip(other.words.iter()).for_each(|(word, other)| *word |= other);
-    }
-
     /// Removes a slot.
     pub fn remove(&mut self, slot: Slot) {
         self.words[slot.position() / 64] &= !(1 << (slot.position() % 64));
