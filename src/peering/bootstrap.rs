@@ -76,9 +76,8 @@ pub enum StartMode {
     Founder,
     /// The node takes part in the first start of this cluster.
     FirstStart(ClusterId),
-    /// The node has lost its disk. It rejoins this cluster, and bootstraps no group. The encoded map is absent if the
-    /// answer came from a release before 0.1.4.
-    Rejoin(ClusterId, Option<Vec<u8>>),
+    /// The node has lost its disk. It rejoins this cluster, and bootstraps no group. It has the encoded shard map.
+    Rejoin(ClusterId, Vec<u8>),
 }
 
 /// The running cluster was founded with a different number of groups or lanes than this node's settings ask for.
@@ -148,7 +147,7 @@ enum InquiryResult {
     /// The inquiry failed or its answer is unusable, for this reason.
     FailedOrInvalid(String),
     /// The peer's cluster knows this node under another data directory. Carries the cluster's encoded shard map.
-    ThisNodeWasMember(ClusterId, Option<Vec<u8>>),
+    ThisNodeWasMember(ClusterId, Vec<u8>),
     /// The peer's cluster, which has this ID, has removed this node.
     ThisNodeRemoved(ClusterId),
     /// The peer's cluster lists this node as an initial node, and is still waiting for it to start for the first time.
@@ -269,10 +268,12 @@ impl Bootstrap {
             [(node, cluster)] if has_listened || self.membership_confirmations(cluster) > 0 => {
                 self.check_settings(node, cluster)?;
                 let map = self.answers().find_map(|(_, answer)| match answer {
-                    InquiryResult::ThisNodeWasMember(id, map) if *id == cluster => map.clone(),
+                    InquiryResult::ThisNodeWasMember(id, map) if *id == cluster => {
+                        Some(map.clone())
+                    }
                     _ => None,
                 });
-                return Ok(Some(StartMode::Rejoin(cluster, map)));
+                return Ok(map.map(|map| StartMode::Rejoin(cluster, map)));
             }
             _ => return Ok(None),
         }
@@ -413,13 +414,13 @@ impl Bootstrap {
         if cluster == ClusterId(0) {
             return InquiryResult::FailedOrInvalid(reply.refusal.unwrap_or_default());
         }
-        let Some(began) = self.parameters_of(cluster) else {
+        if self.parameters_of(cluster).is_none() {
             return InquiryResult::FailedOrInvalid(
                 "another cluster runs there: --cluster-name and --initial-nodes must be the same on all nodes, \
                  and stay as they were at the first start"
                     .to_owned(),
             );
-        };
+        }
         if reply.node != contact.node {
             let reason = format!("{} answers at its address", reply.node);
             return InquiryResult::FailedOrInvalid(reason);
@@ -428,18 +429,12 @@ impl Bootstrap {
             return InquiryResult::Unproven(refusal);
         }
         let is_only_founder = self.contacts.iter().all(|contact| !contact.is_initial_node);
-        // A reply without a shard map means that this node was removed, unless the peer is older than 0.1.4 and never
-        // sends one. A newer peer is recognized by `has_met`, `came_later` or a random cluster ID.
-        let sends_maps = has_met || came_later || began.config_hash.is_random_cluster_id(cluster);
         match reply.map {
             Some((_, map)) if has_met || is_only_founder => {
-                InquiryResult::ThisNodeWasMember(cluster, Some(map))
+                InquiryResult::ThisNodeWasMember(cluster, map)
             }
-            None if sends_maps => InquiryResult::ThisNodeRemoved(cluster),
+            None => InquiryResult::ThisNodeRemoved(cluster),
             _ if came_later || !contact.is_initial_node => InquiryResult::MembershipUnknown,
-            None if self.founding_config.state == InitialState::Existing => {
-                InquiryResult::ThisNodeWasMember(cluster, None)
-            }
             _ => InquiryResult::AwaitsFirstStart(cluster),
         }
     }

@@ -48,7 +48,7 @@ impl Bootstrap {
         };
         let began = self.parameters_of(cluster).expect("only a cluster that fits is chosen");
         let groups = if matches!(origin, StartMode::Rejoin(..)) { 0 } else { began.group_count };
-        let shard_map = if let StartMode::Rejoin(_, Some(bytes)) = origin {
+        let shard_map = if let StartMode::Rejoin(_, bytes) = origin {
             decode(&bytes).map_err(|error| error.to_string())?
         } else {
             let shard_map =

@@ -77,7 +77,7 @@ fn one_peer_that_knows_the_node_outweighs_those_that_do_not() {
         decide(&mut new_node(NodeId(2), 3, state, Time(0)), reply).unwrap()
     };
     for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
-        assert_eq!(origin(state, true), Some(StartMode::Rejoin(cluster, Some(vec![7]))));
+        assert_eq!(origin(state, true), Some(StartMode::Rejoin(cluster, vec![7])));
     }
     assert_eq!(origin(InitialState::Auto, false), Some(StartMode::FirstStart(cluster)));
     assert_eq!(origin(InitialState::Existing, false), None);
@@ -112,15 +112,6 @@ fn a_removed_initial_node_never_founds_a_cluster() {
 }
 
 #[test]
-fn an_older_release_that_sends_no_map_is_no_first_start_of_a_cluster_that_exists() {
-    let cluster = config_hash(3).derived_cluster_id(6);
-    let reply = |node| Some(PeerHelloReply { map: None, ..member_reply(node, cluster, false) });
-    let origin = |state| decide(&mut new_node(N1, 3, state, Time(0)), reply).unwrap();
-    assert_eq!(origin(InitialState::Auto), Some(StartMode::FirstStart(cluster)));
-    assert_eq!(origin(InitialState::Existing), Some(StartMode::Rejoin(cluster, None)));
-}
-
-#[test]
 fn a_reply_from_a_replaced_disk_does_not_allow_a_first_start() {
     let cluster = config_hash(3).random_id(6, 9);
     let reply =
@@ -149,6 +140,6 @@ fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
                 (node != NodeId(4)).then(|| member_reply(node, new, true))
             });
         }
-        assert_eq!(origin, Ok(Some(StartMode::Rejoin(new, Some(vec![7])))));
+        assert_eq!(origin, Ok(Some(StartMode::Rejoin(new, vec![7]))));
     }
 }
