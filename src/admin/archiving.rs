@@ -31,7 +31,6 @@ pub struct BackupThread {
 }
 
 struct BackupWorker {
-    node: NodeId,
     stores: Box<dyn BackupStoreOperations>,
     query_sender: QuerySender,
 }
@@ -51,8 +50,9 @@ impl BackupThread {
             for tasks in given {
                 let result = match archiver {
                     Some(open) => {
-                        BackupWorker { node, stores: open(), query_sender: inbox.clone() }
-                            .run_tasks(&tasks)
+                        let mut worker =
+                            BackupWorker { stores: open(), query_sender: inbox.clone() };
+                        BackupRunner::new(node, &mut worker).run(&tasks)
                     }
                     None => Err("this node takes no backups".to_owned().into()),
                 };
@@ -81,7 +81,7 @@ impl BackupThread {
 
     /// Passes the shard master's backup tasks to the thread, unless it is busy.
     pub fn submit(&mut self, tasks: NodeTasks) {
-        let has_work = tasks.back_up.is_some() || tasks.tidy.is_some() || !tasks.delete.is_empty();
+        let has_work = tasks.back_up.is_some() || tasks.tidy.is_some();
         if !self.is_busy && has_work {
             self.last_cleanup_id = tasks.tidy;
             self.is_busy = self.tasks.try_send(tasks).is_ok();
@@ -90,23 +90,6 @@ impl BackupThread {
 }
 
 impl BackupWorker {
-    fn run_tasks(&mut self, tasks: &NodeTasks) -> Result<(), BackupFailure> {
-        BackupRunner::new(self.node, self).run(tasks)?;
-        if tasks.back_up.is_some() || tasks.delete.is_empty() {
-            return Ok(());
-        }
-        // If a backup that the shard master asked to delete was kept, report a failure. Otherwise a master of release
-        // 0.1.3 would keep waiting for the deletion and schedule no more backups.
-        let listed = self.catalogue()?.backups;
-        let Some(backup) = listed.iter().find(|it| tasks.delete.contains(&it.location)) else {
-            return Ok(());
-        };
-        let location = &backup.location;
-        let cause =
-            format!("an older release would delete {location}, which stays: finish the upgrade");
-        Err(cause.into())
-    }
-
     fn backup_source(&self) -> Result<BackupSource, &'static str> {
         query_blocking(&self.query_sender, Query::BackupInputs).ok_or("core 0 does not answer")
     }

@@ -17,9 +17,6 @@ pub struct NodeTasks {
     /// If set, the node must sync the backup list with the store and delete expired backups. The value is the time of
     /// the last successful backup.
     pub tidy: Option<u64>,
-    /// The old backups that a shard master of release 0.1.3 asks the node to delete. The node ignores this, because
-    /// that release does not first check that the newer backups are intact.
-    pub delete: Vec<String>,
 }
 
 impl NodeTasks {

@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn a_slot_may_be_moving_only_while_its_present_owner_awaits_slots() {
         let describe = |newest, slot| {
-            describe_owner(&EpochView::new(sample_placement_view(), newest), slot, false)
+            describe_owner(&EpochView { view: sample_placement_view(), newest }, slot, false)
         };
         assert!(describe(7, 8_191).contains("g1 has not confirmed all its slots"));
         assert_eq!(describe(7, 8_192), "epoch 7: slot 8192 belongs to g2 on n1, to be led by n1\n");

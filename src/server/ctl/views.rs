@@ -57,7 +57,7 @@ pub(crate) fn print_epochs(matches: &ArgMatches) -> ExitCode {
 /// The shard map of one epoch. Only the newest has the groups' progress.
 pub(super) struct EpochView {
     pub(super) view: PlacementView,
-    newest: u64,
+    pub(super) newest: u64,
 }
 
 impl EpochView {
@@ -65,15 +65,7 @@ impl EpochView {
     pub(super) fn fetch(master: &MasterClient, epoch: Option<u64>) -> Result<Self, AdminError> {
         let view = master.request(&PlacementOperation::Query { epoch })?;
         let newest = if epoch.is_some() { master.placement()?.epoch } else { view.epoch };
-        Ok(Self::new(view, newest))
-    }
-
-    pub(super) fn new(mut view: PlacementView, newest: u64) -> Self {
-        // Nodes of older releases attach the present progress to any map.
-        for group in view.groups.iter_mut().filter(|_| view.epoch < newest) {
-            (group.progress, group.left) = (None, group.leaving);
-        }
-        Self { view, newest }
+        Ok(Self { view, newest })
     }
 
     pub(super) const fn is_past(&self) -> bool {
@@ -394,7 +386,7 @@ pub(super) mod tests {
             0-8191      8192   g1     n1,n2
             8192-16383  8192   g2     n1
         "]]
-        .assert_eq(&shards_table(&EpochView::new(view.clone(), 7)));
+        .assert_eq(&shards_table(&EpochView { view: view.clone(), newest: 7 }));
         expect![[r#"
             EPOCH  BEGAN                 WHAT  BY
             7      2023-11-14T22:13:20Z  a     ann@10.0.0.9:1
@@ -413,13 +405,12 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_group_is_leaving_while_it_has_slots_and_a_past_map_has_no_progress() {
+    fn a_group_is_leaving_while_it_has_slots_and_a_past_map_says_so() {
         let mut view = sample_placement_view();
         view.groups[2].progress =
             Some(GroupProgress { epoch: 7, leaving: 1, ..GroupProgress::default() });
         assert_eq!(group_state(&view, &view.groups[2]), "leaving");
-        let past = EpochView::new(view, 8);
-        assert!(past.view.groups.iter().all(|it| it.progress.is_none()));
+        let past = EpochView { view, newest: 8 };
         assert_eq!(past.heading(), "epoch 7: a past map");
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{Index, Micros, NodeId};
+use sunstar_base::{Index, NodeId};
 use sunstar_raft::Input;
 
 use super::pending_work::Backlog;
@@ -178,14 +178,11 @@ impl Replica {
     fn request_chunks(&mut self, context: &mut Context) {
         let Fetching(fetching) = &mut self.snapshots.write_state else { return };
         let IncomingSnapshot { from, transfer_id, next_chunk: sequence, .. } = *fetching;
-        if let Some(silence) = &fetching.silence {
+        if fetching.silence.is_some() {
             if context.now < fetching.retry_at {
                 return;
             }
-            // Back off exponentially for a host before 0.1.5, which answers each retry with another copy of the chunk.
-            let is_older = context.peers.is_up(from) && context.peers.health(from).is_none();
-            let backoff = if is_older { context.now.since(silence.since) } else { Micros(0) };
-            fetching.retry_at = context.now + backoff.max(context.election_timeout);
+            fetching.retry_at = context.now + context.election_timeout;
         } else {
             // The header comes alone, because it decides whether the rest is wanted.
             let window = context.transfers.receive_window();
