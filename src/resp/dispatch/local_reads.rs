@@ -118,7 +118,9 @@ impl Gateway {
                 return None;
             }
         }
-        self.cx.local_reads.has_room(group, offer).then_some(group)
+        // A reply that exceeds a frame costs a second round here. A lone read that may have one gains too little for that.
+        let gains = offer.reads.len() > 1 || command.has(Flags::FAST);
+        (gains && self.cx.local_reads.has_room(group, offer)).then_some(group)
     }
 
     /// Stages the offered reads, of which the `first` is admitted. Returns the bytes of their input.
