@@ -159,7 +159,7 @@ impl Gateway {
     }
 
     /// Returns how many bytes may be read from a client's socket. Ask before each read while the pool
-    /// [limits reading](crate::Pool::limits_reading). After 0, [`Output::PauseReading`] follows.
+    /// [limits reading](sunstar_pool::Pool::limits_reading). After 0, [`Output::PauseReading`] follows.
     pub fn admit_input(&mut self, connection: ConnectionId, now: Time) -> usize {
         self.cx.advance_time(now);
         self.cx.admit_input(connection)
