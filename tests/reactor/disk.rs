@@ -1,6 +1,6 @@
 //! A node's simulated disk: its contents, its pending completions, and recovery from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use sunstar::base::{GroupId, Index, UserTable};
 use sunstar::pool::{MemorySpools, SpoolId, SpoolResult, SpoolTask};
@@ -62,6 +62,11 @@ impl Disk {
 
     pub(super) fn run_spool_task(&mut self, task: SpoolTask, is_full: bool) -> Option<Completion> {
         let spool = task.spool();
+        // A test may have made the spool lose its chunks.
+        let is_empty = self.spools.chunks.get(&spool).is_none_or(VecDeque::is_empty);
+        if is_empty && matches!(task, SpoolTask::Pop(_)) {
+            return Some(Completion::Spool(spool, SpoolResult::Failed));
+        }
         self.spools.run_task(task, is_full).map(|result| Completion::Spool(spool, result))
     }
 
