@@ -1,6 +1,6 @@
 //! Validates client and peer handshakes, as pure functions of their messages.
 
-use sunstar_base::{ClusterId, CoreId, NodeId};
+use sunstar_base::{ClusterId, ClusterVersion, CoreId, NodeId};
 use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION};
 use sunstar_wire::handshake::{ClientHello, PeerHello, PeerHelloReply, PeerPurpose};
@@ -19,8 +19,14 @@ pub(super) struct LocalNode<'a> {
 /// Why a connection is not accepted; the text goes to both sides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("protocol version {0}; this node speaks version {PROTOCOL_VERSION}")]
+    #[error(
+        "protocol version {0}; this node speaks version {PROTOCOL_VERSION}: upgrade the older program"
+    )]
     ProtocolMismatch(u32),
+    #[error(
+        "DENIED the client knows only cluster version {0}, which is not served: upgrade the client"
+    )]
+    OldClient(ClusterVersion),
     #[error(
         "cluster {theirs:016x}; this node belongs to cluster {ours:016x}: --cluster-name, --initial-nodes and \
          --groups must be the same on all nodes at their first start, and each founding makes another cluster"
@@ -57,6 +63,9 @@ impl From<Refusal> for PeerCloseReason {
 impl LocalNode<'_> {
     pub(super) fn check_client(&self, hello: &ClientHello) -> Result<(), Refusal> {
         check_protocol(hello.protocol)?;
+        if !hello.newest_supported.is_served() {
+            return Err(Refusal::OldClient(hello.newest_supported));
+        }
         if hello.cluster.accepts(self.cluster) { Ok(()) } else { self.check_cluster(hello.cluster) }
     }
 

@@ -2,15 +2,15 @@
 //!
 //! Each side first identifies itself by protocol, cluster, node and incarnation. The caller must validate these.
 
-use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, NodeId, WallTime};
+use sunstar_base::{ClusterId, ClusterVersion, CoreId, GroupId, Incarnation, NodeId, WallTime};
 
 use super::WireError;
 use super::error::verify_flatbuffer;
-use super::frame::{Frame, FrameEncoder, FrameKind};
+use super::frame::{Frame, FrameEncoder, FrameKind, PROTOCOL_VERSION};
 use super::generated::handshake as schema;
 
 /// A client's handshake request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientHello {
     /// The sender's `PROTOCOL_VERSION`.
     pub protocol: u32,
@@ -18,6 +18,8 @@ pub struct ClientHello {
     pub cluster: ClusterId,
     /// The group that the client will mostly use. The server moves the socket to that group's core; 0 means any core.
     pub group: GroupId,
+    /// The newest cluster version that the client knows.
+    pub newest_supported: ClusterVersion,
 }
 
 /// A user's name and password, in a [`ClientHello`]'s frame.
@@ -153,6 +155,16 @@ pub struct Replaced {
 }
 
 impl ClientHello {
+    /// The hello of a client of this release.
+    pub const fn new(cluster: ClusterId, group: GroupId) -> Self {
+        Self {
+            protocol: PROTOCOL_VERSION,
+            cluster,
+            group,
+            newest_supported: ClusterVersion::NEWEST,
+        }
+    }
+
     /// Appends the frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.encode_with_credentials(None, out);
@@ -167,6 +179,7 @@ impl ClientHello {
             protocol: self.protocol,
             cluster: self.cluster.0,
             group: self.group.0,
+            newest_supported: self.newest_supported.0,
         };
         let root = schema::ClientHello::create(encoder.body(), &args);
         encoder.finish(FrameKind::ClientHello, root, out);
@@ -180,7 +193,8 @@ impl ClientHello {
         let body = frame.body_if_kind_matches(FrameKind::ClientHello)?;
         let hello = verify_flatbuffer::<schema::ClientHello<'_>>(body)?;
         let (cluster, group) = (ClusterId(hello.cluster()), GroupId(hello.group()));
-        Ok(Self { protocol: hello.protocol(), cluster, group })
+        let newest_supported = ClusterVersion(hello.newest_supported());
+        Ok(Self { protocol: hello.protocol(), cluster, group, newest_supported })
     }
 
     /// The credentials in a frame, if it is a valid hello that has any.

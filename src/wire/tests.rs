@@ -249,7 +249,7 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
     let replaced = vec![Replaced { node, incarnation, generation: 1 }];
     let ping = Ping { number: 8, replaced, ..Ping::default() };
     vec![
-        encode_aligned(|out| ClientHello { protocol: 1, cluster, group: GroupId(4) }.encode(out)),
+        encode_aligned(|out| ClientHello::new(cluster, GroupId(4)).encode(out)),
         encode_aligned(|out| client_reply.encode(out)),
         encode_aligned(|out| hello.encode(out)),
         encode_aligned(|out| reply.encode(out)),

@@ -164,7 +164,7 @@ fn half(name: &'static str, bytes: Vec<u8>) -> Attack {
 }
 
 fn client_hello(protocol: u32, cluster: ClusterId) -> Vec<u8> {
-    encoded(|out| ClientHello { protocol, cluster, group: GroupId(1) }.encode(out))
+    encoded(|out| ClientHello { protocol, ..ClientHello::new(cluster, GroupId(1)) }.encode(out))
 }
 
 fn peer_hello(hello: &PeerHello) -> Vec<u8> {

@@ -1,7 +1,6 @@
 //! One connection to one node: its handshake, the bytes to send and the bytes received.
 
 use sunstar_base::{AlignedBuf, ClusterId, CoreId, GroupId, Micros, NodeId, PeerCore, Time};
-use sunstar_wire::frame::PROTOCOL_VERSION;
 use sunstar_wire::handshake::ClientHello;
 
 use super::batch::Batch;
@@ -67,7 +66,7 @@ impl Link {
     pub(super) fn send_hello(&mut self, cluster: ClusterId, credentials: Option<&Credentials>) {
         self.phase = LinkPhase::Handshaking;
         let group = self.group;
-        ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
+        ClientHello::new(cluster, group)
             .encode_with_credentials(credentials.map(Credentials::parts), &mut self.output);
     }
 

@@ -127,7 +127,7 @@ impl Connection {
 
     fn send_hello(&mut self, cluster: u64, group: u32) {
         let (cluster, group) = (ClusterId(cluster), GroupId(group));
-        let hello = ClientHello { protocol: PROTOCOL_VERSION, cluster, group };
+        let hello = ClientHello::new(cluster, group);
         self.send(&encode_to_vec(|out| hello.encode(out)));
     }
 
@@ -229,8 +229,7 @@ fn client_that_connects_before_the_cores_run_is_accepted() {
 #[test]
 fn frames_are_parsed_regardless_of_fragmentation() {
     let served = TestNode::start();
-    let hello =
-        ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(7), group: GroupId(1) };
+    let hello = ClientHello::new(ClusterId(7), GroupId(1));
     let mut stream = encode_to_vec(|out| hello.encode(out));
     (0..1_000).for_each(|request| encode_open_session(request, GroupId(99), &mut stream));
     for chunk_size in [1, 7, 1_000, 20_001, stream.len()] {

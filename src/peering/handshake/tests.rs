@@ -77,12 +77,28 @@ fn an_answer_must_come_from_the_node_that_was_called() {
 
 #[test]
 fn a_client_may_omit_the_cluster_id_but_not_send_a_wrong_one() {
-    let (protocol, group) = (PROTOCOL_VERSION, GroupId(1));
-    let hello = |cluster| ClientHello { protocol, cluster: ClusterId(cluster), group };
+    let hello = |cluster| ClientHello::new(ClusterId(cluster), GroupId(1));
     with_local_node(|local| {
         assert_eq!(local.check_client(&hello(0)), Ok(()));
         assert_eq!(local.check_client(&hello(7)), Ok(()));
         let wrong_cluster = Refusal::WrongCluster { theirs: 8, ours: 7 };
         assert_eq!(local.check_client(&hello(8)), Err(wrong_cluster));
+    });
+}
+
+#[test]
+fn a_client_that_knows_no_served_version_is_refused_with_the_remedy() {
+    let hello = |newest_supported| ClientHello {
+        newest_supported,
+        ..ClientHello::new(ClusterId(7), GroupId(1))
+    };
+    with_local_node(|local| {
+        assert_eq!(local.check_client(&hello(ClusterVersion::OLDEST_SERVED)), Ok(()));
+        let older = hello(ClusterVersion(ClusterVersion::OLDEST_SERVED.0 - 1));
+        let refusal = local.check_client(&older).unwrap_err().to_string();
+        assert!(
+            refusal.starts_with("DENIED") && refusal.contains("upgrade the client"),
+            "{refusal}"
+        );
     });
 }

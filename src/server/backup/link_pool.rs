@@ -24,7 +24,7 @@ use sunstar_remote::master::MasterClient;
 use sunstar_tls::Stream;
 use sunstar_wire::WireError;
 use sunstar_wire::client::{Outcome, encode_map_request, parse_reply};
-use sunstar_wire::frame::{Frame, FrameKind, FrameScan, PROTOCOL_VERSION, scan_frame};
+use sunstar_wire::frame::{Frame, FrameKind, FrameScan, scan_frame};
 use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar_wire::map::{ClusterView, parse_map_reply};
 
@@ -275,7 +275,7 @@ impl Link {
         let stream = ports::connect(address, access, IO_TIMEOUT)?;
         let credentials = access.credentials.as_ref().map(Credentials::parts);
         let mut link = Self { stream, send_buffer: Vec::new(), in_flight_ids: BTreeSet::new() };
-        ClientHello { protocol: PROTOCOL_VERSION, cluster: access.cluster, group }
+        ClientHello::new(access.cluster, group)
             .encode_with_credentials(credentials, &mut link.send_buffer);
         link.flush()?;
         let hello = link.receive(ClientHelloReply::parse)?;

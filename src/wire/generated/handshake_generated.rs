@@ -190,6 +190,7 @@ impl<'a> ClientHello<'a> {
   pub const VT_GROUP: ::flatbuffers::VOffsetT = 8;
   pub const VT_USER: ::flatbuffers::VOffsetT = 10;
   pub const VT_PASSWORD: ::flatbuffers::VOffsetT = 12;
+  pub const VT_NEWEST_SUPPORTED: ::flatbuffers::VOffsetT = 14;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -206,6 +207,7 @@ impl<'a> ClientHello<'a> {
     if let Some(x) = args.user { builder.add_user(x); }
     builder.add_group(args.group);
     builder.add_protocol(args.protocol);
+    builder.add_newest_supported(args.newest_supported);
     builder.finish()
   }
 
@@ -245,6 +247,13 @@ impl<'a> ClientHello<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ClientHello::VT_PASSWORD, None)}
   }
+  #[inline]
+  pub fn newest_supported(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ClientHello::VT_NEWEST_SUPPORTED, Some(9)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ClientHello<'_> {
@@ -258,6 +267,7 @@ impl ::flatbuffers::Verifiable for ClientHello<'_> {
      .visit_field::<u32>("group", Self::VT_GROUP, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("user", Self::VT_USER, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("password", Self::VT_PASSWORD, false)?
+     .visit_field::<u8>("newest_supported", Self::VT_NEWEST_SUPPORTED, false)?
      .finish();
     Ok(())
   }
@@ -268,6 +278,7 @@ pub struct ClientHelloArgs<'a> {
     pub group: u32,
     pub user: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub password: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub newest_supported: u8,
 }
 impl<'a> Default for ClientHelloArgs<'a> {
   #[inline]
@@ -278,6 +289,7 @@ impl<'a> Default for ClientHelloArgs<'a> {
       group: 0,
       user: None,
       password: None,
+      newest_supported: 9,
     }
   }
 }
@@ -308,6 +320,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ClientHelloBuilder<'a, 'b, A>
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ClientHello::VT_PASSWORD, password);
   }
   #[inline]
+  pub fn add_newest_supported(&mut self, newest_supported: u8) {
+    self.fbb_.push_slot::<u8>(ClientHello::VT_NEWEST_SUPPORTED, newest_supported, 9);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ClientHelloBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ClientHelloBuilder {
@@ -330,6 +346,7 @@ impl ::core::fmt::Debug for ClientHello<'_> {
       ds.field("group", &self.group());
       ds.field("user", &self.user());
       ds.field("password", &self.password());
+      ds.field("newest_supported", &self.newest_supported());
       ds.finish()
   }
 }

@@ -51,7 +51,12 @@ fn hellos_arrive_as_they_were_sent() {
         let buffer = encode_aligned(|out| reply.encode(out));
         assert_eq!(ClientHelloReply::parse(&sole_frame(&buffer)), Ok(reply));
 
-        let hello = ClientHello { protocol, cluster, group: GroupId(random.u32(..)) };
+        let hello = ClientHello {
+            protocol,
+            cluster,
+            group: GroupId(random.u32(..)),
+            newest_supported: ClusterVersion(random.u8(..)),
+        };
         let buffer = encode_aligned(|out| hello.encode(out));
         assert_eq!(ClientHello::parse(&sole_frame(&buffer)), Ok(hello));
     }
@@ -88,7 +93,10 @@ fn the_handshake_encoding_is_stable() {
     let cluster = ClusterId(0x0102_0304_0506_0708);
     let (node, incarnation) = (NodeId(2), Incarnation(0x1112_1314_1516_1718));
     let (protocol, core) = (PROTOCOL_VERSION, CoreId(1));
-    let client = ClientHello { protocol, cluster, group: GroupId(5) };
+    let client = ClientHello {
+        newest_supported: ClusterVersion::NINTH,
+        ..ClientHello::new(cluster, GroupId(5))
+    };
     let refusal = Some("no".to_owned());
     let to_client =
         ClientHelloReply { protocol, cluster, node, core, smp: 4, refusal: refusal.clone() };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sunstar::base::stage::Stage;
-use sunstar::base::{AlignedBuf, GroupId, Sequence};
+use sunstar::base::{AlignedBuf, ClusterId, GroupId, Sequence};
 use sunstar::client::{Access, ClientError, Command, Rejection};
 use sunstar::io::ROUTES;
 use sunstar::wire::client::{Outcome, encode_map_request};
@@ -130,7 +130,7 @@ fn every_kind_of_frame_is_in_the_manual_and_none_is_served_to_a_stranger() {
         (read("docs/security.md"), (0..=u8::MAX).filter_map(FrameKind::from_number));
     let documented = rows(&page, "Frame").flat_map(|row| quoted(row[0])).map(str::to_owned);
     assert_same(documented, kinds.clone().map(|kind| format!("{kind:?}")));
-    let hello = encoded(|out| ClientHello { protocol: 2, ..Default::default() }.encode(out));
+    let hello = encoded(|out| ClientHello::new(ClusterId(0), GroupId(0)).encode(out));
     let map_request = encoded(|out| encode_map_request(1, out));
     for (kind, mut sent) in kinds.flat_map(|kind| [(kind, Vec::new()), (kind, hello.clone())]) {
         append_frame(kind, &map_request[16..], &mut sent);

@@ -63,7 +63,7 @@ impl RawConnection {
         group: GroupId,
     ) -> io::Result<(Self, ClientHelloReply)> {
         let mut connection = Self::try_open(address)?;
-        let hello = ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(0), group };
+        let hello = ClientHello::new(ClusterId(0), group);
         connection.send(&encoded(|out| hello.encode(out)))?;
         let reply = connection.receive(|it| ClientHelloReply::parse(it).expect("a greeting"))?;
         assert_eq!(reply.refusal, None);
