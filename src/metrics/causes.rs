@@ -150,7 +150,7 @@ fn merge_problems(problems: &[&Problem]) -> Problem {
     merged
 }
 
-/// Extracts node IDs from `text`, since older releases report problems only as text.
+/// Extracts the node IDs from a problem's subject or message.
 fn extract_node_ids(text: &str) -> impl Iterator<Item = NodeId> {
     let words = text.split(|it: char| !it.is_ascii_alphanumeric());
     words.filter_map(|word| word.strip_prefix('n')?.parse().ok().map(NodeId))

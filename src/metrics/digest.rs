@@ -46,8 +46,8 @@ pub struct HealthDigest {
 pub(crate) struct NodeStats {
     pub version: String,
     pub uptime_s: u64,
-    /// Whether `/readyz` passes; `None` for nodes of older releases.
-    pub ready: Option<bool>,
+    /// Whether `/readyz` passes.
+    pub ready: bool,
     /// The first reason that `/readyz` gives.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unready_reason: Option<String>,
@@ -56,8 +56,8 @@ pub(crate) struct NodeStats {
     /// Cross-group transaction statistics; `None` until the node has taken part in one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cross_group: Option<CrossGroupTxnStats>,
-    /// The node's Redis listeners; `None` for nodes of older releases.
-    pub redis_listeners: Option<Vec<RedisListener>>,
+    /// The node's Redis listeners.
+    pub redis_listeners: Vec<RedisListener>,
 }
 
 /// Statistics of the cross-group transactions that the node coordinates, and of the prepared ones in groups that it leads.
@@ -81,10 +81,10 @@ pub(crate) struct CoreLoad {
     pub memory_max: u64,
     pub replicas: usize,
     pub leads: usize,
-    /// This counter and the next two are those of `/status`; `None` for nodes of older releases.
-    pub commands: Option<u64>,
-    pub reads: Option<u64>,
-    pub stalls: Option<u64>,
+    /// This counter and the next two are those of `/status`.
+    pub commands: u64,
+    pub reads: u64,
+    pub stalls: u64,
 }
 
 /// A group's Raft state, size and load, as reported by its leader.
@@ -102,8 +102,8 @@ pub(crate) struct LeaderReport {
     /// Each member's replication lag in entries; `None` if the member is down.
     pub lags: Vec<(NodeId, Option<u64>)>,
     pub learners: Vec<NodeId>,
-    /// Whether the group has handed over all slots that the map takes from it; `None` for nodes of older releases.
-    pub has_given_all: Option<bool>,
+    /// Whether the group has handed over all slots that the map takes from it.
+    pub has_given_all: bool,
 }
 
 /// One history point, as an array for compactness: commands per second, errors per second, median and p99 command
@@ -130,9 +130,9 @@ impl HealthDigest {
 
     /// Returns a copy for a node that is now unready for this `reason`, or else ready; `None` if that is no change.
     pub fn with_readiness(&self, reason: Option<&str>) -> Option<Self> {
-        let mut digest = (self.load.ready == Some(reason.is_some())).then(|| self.clone())?;
+        let mut digest = (self.load.ready == reason.is_some()).then(|| self.clone())?;
         (digest.load.ready, digest.load.unready_reason) =
-            (Some(reason.is_none()), reason.map(str::to_owned));
+            (reason.is_none(), reason.map(str::to_owned));
         Some(digest)
     }
 
@@ -156,9 +156,9 @@ impl HealthDigest {
             memory_max: core.status.memory_max,
             replicas: core.status.groups.len(),
             leads: core.meters.led_groups.len(),
-            commands: Some(core.status.commands),
-            reads: Some(core.status.reads),
-            stalls: Some(core.stalls),
+            commands: core.status.commands,
+            reads: core.status.reads,
+            stalls: core.stalls,
         };
         let in_transit = report.cores.iter().flat_map(|core| &core.meters.migrating_slots);
         let leader_report =
@@ -169,12 +169,12 @@ impl HealthDigest {
             load: NodeStats {
                 version: report.version.to_owned(),
                 uptime_s: report.uptime_s,
-                ready: Some(unready_reason.is_none()),
+                ready: unready_reason.is_none(),
                 unready_reason,
                 volume: span.to.host.disk_space,
                 cores: report.cores.iter().map(core).collect(),
                 cross_group: CrossGroupTxnStats::from_sample_interval(span),
-                redis_listeners: Some(redis_listeners.to_vec()),
+                redis_listeners: redis_listeners.to_vec(),
             },
             forecast: report.keys.forecast,
             groups: report.led_groups().map(leader_report).collect(),
@@ -234,7 +234,7 @@ impl LeaderReport {
             commands_per_s,
             lags: members.replicas.iter().map(|it| (it.node, it.up.then_some(it.lag))).collect(),
             learners: members.learners.clone(),
-            has_given_all: Some(replica.epoch >= epoch && replica.leaving == 0),
+            has_given_all: replica.epoch >= epoch && replica.leaving == 0,
         }
     }
 }

@@ -170,7 +170,7 @@ impl ClusterHealth {
         let unreported =
             unreported.map(|(&node, _)| rules::missing_report_problem(self.node, node));
         let listeners = self.map.nodes.iter().filter_map(|it| {
-            Some((it.id, summaries.get(&it.id)?.digest_if_up()?.load.redis_listeners.as_deref()?))
+            Some((it.id, summaries.get(&it.id)?.digest_if_up()?.load.redis_listeners.as_slice()))
         });
         let modes = rules::check_redis_modes_agree(self.node, listeners);
         // Ignore problems about removed nodes, which a stale summary may still contain.

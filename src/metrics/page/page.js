@@ -320,7 +320,7 @@ function memberLabels(lane) {
 }
 
 function whyNoSlots({ group, leaving, led }) {
-  if (leaving) return (led?.has_given_all ?? led?.keys === 0) ? "left" : "leaving";
+  if (leaving) return led?.has_given_all ? "left" : "leaving";
   return group ? "none" : "shard master";
 }
 

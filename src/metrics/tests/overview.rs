@@ -134,22 +134,22 @@ fn digests_and_the_overview_of_the_largest_cluster_stay_small() {
 }
 
 #[test]
-fn redis_mode_check_ignores_down_nodes_and_unknown_modes() {
-    let serving = |modes: Option<&[bool]>| {
+fn redis_mode_check_ignores_down_nodes() {
+    let serving = |modes: &[bool]| {
         let mut digest = busy_digest(1);
         let listener = |&forward: &bool| RedisListener::new("a:1".to_owned(), forward);
-        digest.load.redis_listeners = modes.map(|it| it.iter().map(listener).collect());
+        digest.load.redis_listeners = modes.iter().map(listener).collect();
         digest
     };
-    let differs = |up, modes: Option<&[bool]>| {
+    let differs = |up, modes: &[bool]| {
         let other = (PeerReport { up, ..peer(2) }, serving(modes).encode());
-        let overview = overview_json(serving(Some(&[true])), vec![other]);
+        let overview = overview_json(serving(&[true]), vec![other]);
         assert_eq!(overview["verdict"], "healthy");
         overview["causes"][0]["rule"] == "redis_modes_differ"
     };
-    assert!(differs(true, Some(&[false])) && !differs(false, Some(&[false])));
-    assert!(differs(true, Some(&[false, true])) && !differs(true, Some(&[true, true])));
-    assert!(!differs(true, Some(&[true])) && !differs(true, Some(&[])) && !differs(true, None));
+    assert!(differs(true, &[false]) && !differs(false, &[false]));
+    assert!(differs(true, &[false, true]) && !differs(true, &[true, true]));
+    assert!(!differs(true, &[true]) && !differs(true, &[]));
 }
 
 #[test]

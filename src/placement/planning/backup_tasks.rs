@@ -44,7 +44,7 @@ pub(super) fn assign_tasks(input: &PlanInput<'_>) -> VecMap<NodeId, NodeTasks> {
         return VecMap::new();
     }
     let doubts_directory = workers.iter().any(|(_, work)| work.misses_backups);
-    workers.retain(|(_, work)| work.verifies && may_retry(work, SAME_NODE_RETRY_DELAY_S));
+    workers.retain(|(_, work)| may_retry(work, SAME_NODE_RETRY_DELAY_S));
     let last = catalogue.complete_backups().next().and_then(|it| it.node);
     let tidy = Some(catalogue.last_success_ms());
     let needs_pruning = |&&(node, work): &&(NodeId, &BackupTaskState)| {

@@ -31,9 +31,9 @@ pub struct NodeState {
     pub maxmemory: u64,
     /// Whether the eviction policy evicts keys at `maxmemory`.
     pub evicts: bool,
-    /// The memory used by each replica on the node. Not reported by release 0.1.3.
+    /// The memory used by each replica on the node.
     pub replicas: Vec<(GroupId, u64)>,
-    /// The unevictable bytes of each replica, if eviction is on. Not reported by release 0.1.4.
+    /// The unevictable bytes of each replica, if eviction is on.
     pub kept: Vec<(GroupId, u64)>,
     /// The groups whose replicas on this node are still being loaded or copied, so that their full size is unknown.
     pub partial: Vec<GroupId>,
@@ -102,8 +102,7 @@ pub struct BackupTaskState {
     pub failure: Option<(String, u64)>,
     /// Whether the attempt failed because the directory has none of the node's earlier backups.
     pub misses_backups: bool,
-    /// Whether the node verifies a new backup before listing it or deleting older ones. Nodes of release 0.1.3 do not,
-    /// so they get no backup tasks.
+    /// Always set: a shard master of 0.1.7 gives backup tasks only to nodes that say that they verify backups.
     pub verifies: bool,
     /// Identifies the last request to delete expired backups that the node was given, by echoing `NodeTasks::tidy`.
     pub tidied: Option<u64>,

@@ -532,18 +532,15 @@ fn a_failed_backup_is_retried_on_another_node() {
     let mut world = World::new_converged(3, 0);
     let schedule = Schedule { to: "/b".to_owned(), every_s: 3_600, keep: 1, ..Schedule::default() };
     world.apply(&Command::Catalogue(CatalogueChange::Schedule(Some(schedule)))).unwrap();
-    world.reports.values_mut().for_each(|state| state.backup.verifies = true);
     let takers = |world: &mut World, work: BackupTaskState| {
         world.report_mut(1).backup = work;
         world.run(2);
         let tasks = world.tasks.drain(..);
         tasks.map(|(node, tasks)| (node.0, tasks.back_up.is_some())).collect::<Vec<_>>()
     };
-    let idle = BackupTaskState { verifies: true, ..BackupTaskState::default() };
+    let idle = BackupTaskState::default();
     let failed =
         |ago_s| BackupTaskState { failure: Some(("no room".to_owned(), ago_s)), ..idle.clone() };
-    let never_verifies = BackupTaskState::default();
-    assert_eq!(takers(&mut world, never_verifies), [(2, true)], "n1 is of an old release");
     assert_eq!(takers(&mut world, idle.clone()), [(1, true)]);
     assert_eq!(takers(&mut world, BackupTaskState { is_busy: true, ..idle.clone() }), []);
     assert_eq!(takers(&mut world, failed(0)), []);

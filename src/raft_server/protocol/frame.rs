@@ -29,10 +29,10 @@ pub(crate) struct SenderInfo<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum HostMsg<'a> {
-    /// A liveness probe. Hosts before 0.1.5 send no `PingInfo`, and are sent no fragments.
-    Ping(Option<PingInfo>),
+    /// A liveness probe.
+    Ping(PingInfo),
     /// The response to a ping.
-    Pong(Option<PingInfo>),
+    Pong(PingInfo),
     /// A part of a large message, which the receiver reassembles.
     Fragment(Fragment<'a>),
     /// Requests a description of the group, and optionally that the sender be added as a member.
@@ -99,7 +99,7 @@ pub(crate) enum GroupMsg<'a> {
     /// The lane's leader offers a snapshot that ends at `lane_index` in the lane's log, and at `merged_index` in the
     /// merged order of all lanes.
     SnapshotOffer { lane: u16, lane_index: Index, merged_index: Index },
-    /// Requests a chunk of the recipient's snapshot and `further_count` after it, which an older host ignores.
+    /// Requests a chunk of the recipient's snapshot and `further_count` after it.
     /// Acknowledges the chunks before. The requester picks a random transfer id.
     FetchChunk { transfer_id: u64, sequence: u64, further_count: u64 },
     /// Answers a fetch. An empty chunk ends the snapshot.
@@ -185,8 +185,8 @@ impl<'a> HostMsg<'a> {
         out.push(self.kind());
         out.put_u32(group.0);
         out.put_nested(|out| match self {
-            Self::Ping(None) | Self::Pong(None) | Self::NotRunning | Self::Uninitialized(None) => {}
-            Self::Ping(Some(info)) | Self::Pong(Some(info)) => info.encode(out),
+            Self::NotRunning | Self::Uninitialized(None) => {}
+            Self::Ping(info) | Self::Pong(info) => info.encode(out),
             Self::Fragment(piece) => {
                 out.put_u64(piece.message_id);
                 out.put_u32(length_u32(piece.message_length));
@@ -277,16 +277,13 @@ impl PingInfo {
         }
     }
 
-    fn decode(mut body: Reader<'_>) -> Result<Option<Self>, Malformed> {
-        if body.is_empty() {
-            return Ok(None);
-        }
+    fn decode(mut body: Reader<'_>) -> Result<Self, Malformed> {
         let (sequence, wall_time) = (body.u64()?, WallTime(body.u64()?));
         let (is_disk_full, is_disk_slow) = (body.read_bool()?, body.read_bool()?);
         let unreachable_peers =
             (0..body.u32()?).map(|_| body.read_node()).collect::<Result<_, _>>()?;
         let health = HostHealth { is_disk_full, is_disk_slow, unreachable_peers };
-        Ok(Some(Self { sequence, wall_time, health }))
+        Ok(Self { sequence, wall_time, health })
     }
 }
 

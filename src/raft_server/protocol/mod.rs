@@ -327,11 +327,11 @@ impl Protocol {
                 }
                 HostMsg::Fragment(piece) => self.receive_fragment(sender, &piece),
                 HostMsg::Ping(info) => {
-                    self.context.outbox.answer_ping(sender.node, info.as_ref());
+                    self.context.outbox.answer_ping(sender.node, &info);
                     self.context.peers.record_ping_info(self.context.now, sender.node, info);
                 }
                 HostMsg::Pong(info) => {
-                    self.context.outbox.handle_pong(sender.node, info.as_ref());
+                    self.context.outbox.handle_pong(sender.node, &info);
                     self.context.peers.record_ping_info(self.context.now, sender.node, info);
                     self.context.peers.record_pong(self.context.now, sender.node);
                     self.dispatch_peer_events();

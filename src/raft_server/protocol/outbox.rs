@@ -29,7 +29,7 @@ pub(super) struct Outbox {
     pub own_ping_info: PingInfo,
     election_timeout: Micros,
     frames: FrameBuffers,
-    /// The flow control state for each peer that echoes ping sequence numbers.
+    /// The flow control state for each peer that has answered a ping.
     links_by_peer: BTreeMap<NodeId, Link>,
 }
 
@@ -101,20 +101,15 @@ impl Outbox {
         }
     }
 
-    pub(super) fn answer_ping(&mut self, to: NodeId, theirs: Option<&PingInfo>) {
-        let info = theirs
-            .map(|theirs| PingInfo { sequence: theirs.sequence, ..self.own_ping_info.clone() });
+    pub(super) fn answer_ping(&mut self, to: NodeId, theirs: &PingInfo) {
+        let info = PingInfo { sequence: theirs.sequence, ..self.own_ping_info.clone() };
         self.send(to, GroupId(0), &HostMsg::Pong(info));
     }
 
-    pub(super) fn handle_pong(&mut self, from: NodeId, theirs: Option<&PingInfo>) {
-        if let Some(theirs) = theirs {
-            let link =
-                self.links_by_peer.entry(from).or_insert_with(|| Link::new(self.election_timeout));
-            link.acknowledge(self.now, theirs.sequence);
-        } else {
-            self.links_by_peer.remove(&from);
-        }
+    pub(super) fn handle_pong(&mut self, from: NodeId, theirs: &PingInfo) {
+        let link =
+            self.links_by_peer.entry(from).or_insert_with(|| Link::new(self.election_timeout));
+        link.acknowledge(self.now, theirs.sequence);
     }
 
     /// Drops the queued messages for a peer that is down. Raft resynchronizes the peer when it is back.
@@ -182,7 +177,7 @@ impl FrameBuffers {
 /// Appends a ping to a frame, and returns its sequence number.
 fn put_ping(ping_info: &mut PingInfo, frame: &mut Vec<u8>) -> u64 {
     ping_info.sequence += 1;
-    HostMsg::Ping(Some(ping_info.clone())).encode(GroupId(0), frame);
+    HostMsg::Ping(ping_info.clone()).encode(GroupId(0), frame);
     ping_info.sequence
 }
 

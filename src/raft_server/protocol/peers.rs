@@ -112,11 +112,10 @@ impl Peers {
         self.by_node.get(&node).filter(|peer| peer.is_up())?.ping_info.as_ref()
     }
 
-    pub(super) fn record_ping_info(&mut self, now: Time, node: NodeId, info: Option<PingInfo>) {
+    pub(super) fn record_ping_info(&mut self, now: Time, node: NodeId, info: PingInfo) {
         let Some(peer) = self.by_node.get_mut(&node) else { return };
-        self.health_changed |=
-            peer.ping_info.as_ref().map(|it| &it.0.health) != info.as_ref().map(|it| &it.health);
-        peer.ping_info = info.map(|info| (info, now));
+        self.health_changed |= peer.ping_info.as_ref().map(|it| &it.0.health) != Some(&info.health);
+        peer.ping_info = Some((info, now));
     }
 
     /// Returns each peer's latest liveness event, to initialize a group that starts now.

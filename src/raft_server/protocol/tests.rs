@@ -56,8 +56,8 @@ fn sample_messages() -> Vec<HostMsg<'static>> {
         GroupMsg::SnapshotChunk { transfer_id: 7, sequence: 8, bytes: b"xy" },
     ];
     let plain = [
-        HostMsg::Ping(None),
-        HostMsg::Pong(None),
+        HostMsg::Ping(PingInfo::default()),
+        HostMsg::Pong(PingInfo::default()),
         HostMsg::Discover { wants_to_join: true },
         HostMsg::Uninitialized(None),
         HostMsg::Uninitialized(Some(sample_founding_record().config)),
@@ -165,7 +165,7 @@ fn later_encodings_are_stable() {
         GroupMsg::CommonIndex { lane: 1, index: Index(7) },
     ];
     let plain = [
-        HostMsg::Ping(Some(PingInfo { sequence: 7, wall_time: WallTime(8), health })),
+        HostMsg::Ping(PingInfo { sequence: 7, wall_time: WallTime(8), health }),
         HostMsg::Fragment(Fragment { message_id: 7, message_length: 9, offset: 4, bytes: b"xy" }),
         HostMsg::JoinVetoed("no".to_owned()),
     ];

@@ -5,7 +5,7 @@ use futures_lite::{StreamExt, stream};
 use super::*;
 use crate::Server;
 use crate::parts::Transport;
-use crate::protocol::frame::SenderInfo;
+use crate::protocol::frame::{PingInfo, SenderInfo};
 
 /// Starts a further group on all hosts.
 fn start_group(
@@ -155,7 +155,7 @@ fn a_host_drops_frames_that_it_cannot_read_or_that_are_not_its_own() {
             let mut frame = Vec::new();
             let sender = SenderInfo { node: from, boot_id: 1, address: "stranger" };
             Frame::encode_head(&sender, Some(to), &mut frame);
-            HostMsg::Ping(None).encode(GROUP, &mut frame);
+            HostMsg::Ping(PingInfo::default()).encode(GROUP, &mut frame);
             HostMsg::NotRunning.encode(GROUP, &mut frame);
             (0..=frame.len())
                 .for_each(|end| outsider.send(&cluster.address(N1), frame[..end].to_vec()));

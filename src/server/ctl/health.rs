@@ -1,7 +1,7 @@
 //! `sunstar ctl health`: checks the cluster's health and lists its problems.
 //!
 //! Scripts wait on this command, so it applies the group and replica rules to fresh responses, without grace periods.
-//! That also works with older servers. All other problems come from the nodes' own evaluation. The text output has one
+//! All other problems come from the nodes' own evaluation. The text output has one
 //! line per cause; the JSON also lists every finding.
 
 use std::collections::BTreeMap;
@@ -458,10 +458,6 @@ fn check_node_status(
     }
     let unready = status.json["unready"].as_array().into_iter().flatten();
     let mut problems: Vec<_> = unready.map(|it| unready_finding(node, it)).collect();
-    if problems.is_empty() && !status.is_ready {
-        // Nodes of older releases do not name the rule.
-        problems.push(symptom_finding(address, format!("{node} is not ready: {}", status.reason)));
-    }
     for replica in status.replicas().filter_map(|it| ReplicaHealthFields::deserialize(it).ok()) {
         problems.extend(rules::check_replica(node, &replica));
     }
@@ -535,11 +531,7 @@ mod tests {
         let lost = Ok(sample_status(false));
         let problems = check_node_status("a:1", &lost, &Membership::default());
         let expected = "n1 is not ready: group g2 has no leader".to_owned();
-        assert_eq!(problems, [rules::NO_LEADER.new_finding("g2", expected.clone())]);
-        let mut old = sample_status(false);
-        old.json["unready"] = Value::Null;
-        let problems = check_node_status("a:1", &Ok(old), &Membership::default());
-        assert_eq!(problems, [symptom_finding("a:1", expected)]);
+        assert_eq!(problems, [rules::NO_LEADER.new_finding("g2", expected)]);
         assert_eq!(check_node_status("a:1", &Ok(sample_status(true)), &Membership::default()), []);
     }
 

@@ -83,7 +83,7 @@ impl ClusterOverview {
                 slot_count: slot_counts.get(&id).copied().unwrap_or(0),
                 keys: latest["keys"].as_u64(),
                 leaving: row["leaving"] == true,
-                has_given_all: led["has_given_all"].as_bool().unwrap_or(latest["keys"] == 0),
+                has_given_all: led["has_given_all"] == true,
             })
         };
         let groups = items(&overview["groups"]).filter_map(group).collect();

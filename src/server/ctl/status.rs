@@ -132,7 +132,7 @@ fn add_other_nodes(rows: &mut Vec<Row>, cluster: &ClusterOverview) -> Option<Str
     ))
 }
 
-/// Describes where keys are placed, according to the node with the newest shard map. `None` for older releases.
+/// Describes where keys are placed, according to the node with the newest shard map.
 fn key_placement_note<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let newest = nodes.max_by_key(|status| status.json["epoch"].as_u64())?;
     Some(format!("\n{}\n", newest.json["keys"]["text"].as_str()?))

@@ -190,13 +190,11 @@ pub(super) fn map_table(view: &PlacementView) -> String {
 }
 
 fn group_state(view: &PlacementView, group: &GroupPlacement) -> &'static str {
-    // Nodes of older releases do not say whether a group has left.
-    let has_given_all = group.progress.is_some_and(|at| at.epoch >= view.epoch && at.leaving == 0);
     match group {
         _ if group.group == view.meta.group => "shard master",
         GroupPlacement { stranded: true, .. } => "stranded",
         GroupPlacement { leaving: false, .. } => "serving",
-        _ if group.left || has_given_all => "left",
+        GroupPlacement { left: true, .. } => "left",
         _ => "leaving",
     }
 }

@@ -59,9 +59,9 @@ pub enum Message<'a> {
         transfer: Index,
         /// The number of the first piece that the destination has not applied.
         piece: u64,
-        /// The further bytes that the destination has reserved for the slot, in memory and on disk. Older releases send 0.
+        /// The further bytes that the destination has reserved for the slot, in memory and on disk.
         quota: u64,
-        /// The bytes that may be in flight, from `piece` on. Older releases send 0, and take one piece at a time.
+        /// The bytes that may be in flight, from `piece` on.
         window: u32,
         /// Whether the destination still awaits the pieces in flight. Otherwise they are to be sent again.
         continues: bool,
@@ -122,7 +122,7 @@ pub enum Message<'a> {
     LinkBroken {
         /// The group member that is unfit to lead.
         node: NodeId,
-        /// The little-endian IDs of the unreachable voters. Empty for any other reason, or from an older release.
+        /// The little-endian IDs of the unreachable voters. Empty for any other reason.
         unreachable: &'a [[u8; 8]],
     },
     /// Informs the group's other voters that a member's disk has space only for essential entries.
