@@ -79,6 +79,7 @@ fn swapdb(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn dbsize(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     let run = numbers_in_range(space)?;
+    // Entries have always paid for two walks of the slots, and the count charges only one.
     charge_slot_visits(space, run.clone());
     reply.integer_usize(key_count_in_run(space, run));
     Ok(())
