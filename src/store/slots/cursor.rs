@@ -144,6 +144,12 @@ impl KeyCursor<'_> {
         match (entry.collection(), entry.as_long_string()) {
             (Some(it), _) => self.put_collection(it.shift_ttls(postponed_ms), expiry),
             (_, Some(string)) => self.put_long_string(string.clone(), expiry),
+            // A copy of the key in other tables shares its bytes, and their hash.
+            _ if self.position.is_none() && entry.name() == self.name => {
+                let mut copy = entry.clone();
+                copy.set_meta(KeyMeta { version: self.tables.log_context.key_version, expiry });
+                self.insert_entry(copy);
+            }
             _ => self.put_with_expiry(entry.short_value(), expiry),
         }
     }
@@ -270,6 +276,7 @@ impl KeyCursor<'_> {
             let (before, length) = (summarize_entry(entry, hash), entry.len());
             rewrite(entry);
             meter::charge_bytes(KEY_CHANGE_CPU_COST, length + entry.len());
+            entry.remember_value_hash(hash);
             (before, summarize_entry(entry, hash))
         });
     }
@@ -550,12 +557,17 @@ impl KeyCursor<'_> {
     }
 
     fn insert(&mut self, value: &[u8], meta: KeyMeta) {
+        self.insert_entry(Entry::new(self.name, value, meta));
+    }
+
+    fn insert_entry(&mut self, mut entry: Entry) {
+        entry.remember_value_hash(self.name_hash);
         let mut table = self.tables.table_mut(self.slot);
         if table.totals().transient_record_count > 0 && !self.name.is_internal {
             self.tables.remove_watch_mark(self.slot, self.name_hash);
             table = self.tables.table_mut(self.slot);
         }
-        let (before, position) = (table.totals(), table.push(self.name, value, meta));
+        let (before, position) = (table.totals(), table.push_entry(entry));
         let entry = table.entry(position).expect("pushed just now");
         meter::charge_bytes(KEY_CHANGE_CPU_COST, entry.len());
         let (EntryMemory { bytes: cost, v3_memory_bytes }, hash, deadlines) =

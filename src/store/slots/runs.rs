@@ -61,7 +61,7 @@ impl SlotTables {
             (0..table.len().min(ENTRIES_MAX)).for_each(|at| table.prefetch_entry(at, false));
         }
         if let Some(table) = table(2) {
-            (0..ENTRIES_MAX).map_while(|at| table.entry(at)).for_each(Entry::prefetch_value);
+            (0..ENTRIES_MAX).map_while(|at| table.entry(at)).for_each(Entry::prefetch_key);
         }
     }
 

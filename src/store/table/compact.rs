@@ -11,10 +11,11 @@
 //! | Form | For | Reference count |
 //! |---|---|---|
 //! | `Shared` | Storage whose size class has 8 bytes to spare | In those bytes |
-//! | `SharedBox` | Other storage, and all above 16 KiB | In an allocation of its own, of 32 bytes |
+//! | `SharedBox` | Other storage, and all above 4 KiB | In an allocation of its own, of 32 bytes |
 //! | `Heap` | Other storage that is too short to be worth those | None: a clone copies it |
 
 use std::mem;
+use std::num::NonZeroU64;
 use std::rc::Rc;
 
 // Chosen for its short header. No entry leaves its thread.
@@ -46,8 +47,8 @@ pub(crate) const PREFETCHED_VALUE_BYTES: usize = 192;
 const COUNT_BYTES: usize = size_of::<usize>();
 
 /// The first content of `Shared` storage, which cannot be filled piece by piece. For longer storage, writing it twice
-/// would cost more than a `SharedBox` does.
-static ZEROS: [u8; 16 << 10] = [0; _];
+/// and hashing it again would cost more than a `SharedBox` does.
+static ZEROS: [u8; 4 << 10] = [0; _];
 
 const _: () = assert!(size_of::<CompactEntry>() == 40, "tag, lengths and bytes share five words");
 
@@ -86,6 +87,8 @@ pub(crate) enum CompactEntry {
         end: u32,
         expiry: u64,
         storage: Rc<Box<[u8]>>,
+        /// The content's hash, so that replacing or removing it need not read it. Every change of the content clears this.
+        hash: Option<NonZeroU64>,
     },
     BigValue {
         kind: Option<Kind>,
@@ -220,6 +223,20 @@ impl CompactEntry {
         }
     }
 
+    /// Returns the hash that [`Self::remember_hash`] has stored, unless the content has changed since.
+    #[inline]
+    pub(super) fn remembered_hash(&self) -> Option<u64> {
+        if let Self::SharedBox { hash, .. } = self { hash.map(u64::from) } else { None }
+    }
+
+    /// Stores what `hash_of` makes of the content, if there is a place for it, which long content always has.
+    #[inline]
+    pub(super) fn remember_hash(&mut self, hash_of: impl FnOnce(&[u8]) -> u64) {
+        if let Self::SharedBox { key, end, storage, hash: hash @ None, .. } = self {
+            *hash = NonZeroU64::new(hash_of(&storage[*key as usize..*end as usize]));
+        }
+    }
+
     #[inline]
     pub(crate) fn big_value(&self) -> Option<&BigValue> {
         if let Self::BigValue { value, .. } = self { Some(value) } else { None }
@@ -345,7 +362,8 @@ impl CompactEntry {
         if capacity < SHARED_BOX_BYTES_MIN {
             Self::Heap { kind, database: 0, key, end, expiry, storage }
         } else {
-            Self::SharedBox { kind, database: 0, key, end, expiry, storage: Rc::new(storage) }
+            let storage = Rc::new(storage);
+            Self::SharedBox { kind, database: 0, key, end, expiry, storage, hash: None }
         }
     }
 }
@@ -385,7 +403,10 @@ impl CompactEntry {
         match self {
             Self::Heap { storage, .. } => Some(storage),
             Self::Shared { storage, .. } => Arc::get_mut(storage),
-            Self::SharedBox { storage, .. } => Some(Rc::get_mut(storage)?),
+            Self::SharedBox { storage, hash, .. } => {
+                *hash = None;
+                Some(Rc::get_mut(storage)?)
+            }
             Self::Inline { .. } | Self::BigValue { .. } => None,
         }
     }
@@ -410,6 +431,15 @@ impl CompactEntry {
                 prefetch(&**key);
                 prefetch(&**value);
             }
+        }
+    }
+
+    #[inline]
+    pub(super) fn prefetch_key(&self) {
+        match self {
+            Self::Inline { .. } => {}
+            Self::SharedBox { storage, .. } => prefetch(&**storage),
+            _ => prefetch(self.key()),
         }
     }
 
@@ -442,6 +472,9 @@ impl CompactEntry {
         | Self::SharedBox { kind, end, expiry, .. } = self
         {
             (*kind, *end, *expiry) = (new_kind, len_to_u32(length), new_expiry);
+        }
+        if let Self::SharedBox { hash, .. } = self {
+            *hash = None;
         }
     }
 
@@ -536,7 +569,10 @@ mod tests {
                     model.extend_from_slice(&content[..content.len() / 4]);
                 }
             }
+            let hash_of = |content: &[u8]| crate::encoding::content_hash::of_value(1, content);
+            compact.remember_hash(hash_of);
             let copy = compact.clone();
+            assert!(copy.remembered_hash().is_none_or(|it| it == hash_of(&model)), "step {step}");
             assert_eq!((copy.key(), copy.content()), (&b"key"[..], &model[..]), "step {step}");
             assert!(expiry == 0 || copy.expiry() == expiry, "step {step}");
             assert_eq!(kept.0.content(), kept.1, "step {step} has changed a clone");

@@ -188,6 +188,12 @@ impl Entry {
         self.bytes.prefetch_storage();
     }
 
+    /// Prefetches the key, or else the box that leads to it.
+    #[inline]
+    pub(crate) fn prefetch_key(&self) {
+        self.bytes.prefetch_key();
+    }
+
     /// Prefetches what the box of [`Self::prefetch_value`] leads to, if there is one. Returns whether the value is large.
     #[inline]
     pub(crate) fn prefetch_boxed_value(&self) -> bool {
@@ -472,7 +478,17 @@ impl Entry {
     /// Like `content_hash`, with a precomputed name hash.
     #[inline]
     pub(crate) fn content_hash_seeded(&self, hash: u64) -> u64 {
-        self.content_hash_with(hash, LargeCollection::hash, LongString::hash)
+        match self.bytes.remembered_hash() {
+            Some(value) => value.wrapping_add(self.meta_hash(hash)),
+            None => self.content_hash_with(hash, LargeCollection::hash, LongString::hash),
+        }
+    }
+
+    /// Hashes a value of several cache lines now, so that [`Self::content_hash`] reads it no more until it changes.
+    #[inline]
+    pub(crate) fn remember_value_hash(&mut self, name_hash: u64) {
+        let format = self.value_encoding();
+        self.bytes.remember_hash(|value| format.hash(name_hash, value));
     }
 
     /// Recomputes the content hash from every element.

@@ -286,7 +286,7 @@ impl Table {
     }
 
     #[inline]
-    fn push_entry(&mut self, entry: Entry) -> usize {
+    pub(crate) fn push_entry(&mut self, entry: Entry) -> usize {
         let position = self.len();
         match self {
             Self::Small(small) if position < SMALL_TABLE_KEYS_MAX => {
