@@ -25,7 +25,7 @@ use super::{deadlines, score, undo_log};
 use crate::encoding::content_hash;
 use crate::relocation::Relocation;
 use crate::tree::{
-    Item, Key, LazyFreeHandle, Leaf, NewItem, PartialItem, Tree, TreeSearch, hash_long_name,
+    Growth, Item, Key, LazyFreeHandle, Leaf, NewItem, PartialItem, Tree, TreeSearch, hash_long_name,
 };
 
 const NAME_HASH_SEED: u64 = 0x3c6e_f372_fe94_f82b;
@@ -95,6 +95,14 @@ struct ElementTotals {
     expiring_fields: usize,
 }
 
+impl ElementTotals {
+    #[inline]
+    const fn add(&mut self, item: Item<'_>, hash: u64) {
+        self.hash = self.hash.wrapping_add(hash);
+        self.name_and_value_bytes += item.size();
+    }
+}
+
 impl LargeCollection {
     pub(crate) fn new(kind: Kind) -> Self {
         let (items, secondary_index, totals, partial_item, lazy_free_handle, undo_log) =
@@ -111,11 +119,9 @@ impl LargeCollection {
         let charge = |item: &Item<'_>| meter::charge_bytes(BULK_LOAD_CPU_COST, 2 * item.size());
         let mut large = Self::new(kind);
         let totals = &mut large.totals;
-        large.items = Tree::from_sorted(items.inspect(charge).inspect(|&item| {
-            totals.hash = totals.hash.wrapping_add(item_hash(item));
-            totals.name_and_value_bytes += item.size();
-        }));
-        large.secondary_index = Tree::from_sorted(by_score.inspect(charge));
+        let items = items.inspect(charge).inspect(|&item| totals.add(item, item_hash(item)));
+        large.items.append_sorted(items, Growth::Anywhere);
+        large.secondary_index.append_sorted(by_score.inspect(charge), Growth::Anywhere);
         large
     }
 
@@ -250,6 +256,42 @@ impl LargeCollection {
         self.put_with_hash(&NewItem { item, prebuilt_leaf: None }, item_hash(item));
     }
 
+    /// Whether [`Self::append`] can take `item` behind the `run` so far.
+    #[inline]
+    pub(super) fn can_append(&self, run: &[Item<'_>], item: Item<'_>) -> bool {
+        let key = item.key();
+        !deadlines::has_deadline(self.kind, item.order)
+            && run.last().map_or_else(|| self.items.ends_before(key), |last| last.key() < key)
+    }
+
+    /// Moves `run` to the end, with the effect and the charge of a [`Self::put`] of each item.
+    pub(super) fn append(&mut self, run: &mut Vec<Item<'_>>) {
+        for &item in &*run {
+            self.charge_change_cost(item.size());
+            self.totals.add(item, item_hash(item));
+            if let Some(log) = &mut self.undo_log.0 {
+                log.record_insert(item);
+            }
+        }
+        let growth = if self.is_list_or_stream() { Growth::AtTheEnds } else { Growth::Anywhere };
+        self.items.append_sorted(run.iter().copied(), growth);
+        if self.kind == Kind::SortedSet {
+            for item in &mut *run {
+                *item = score_keyed_item(*item);
+            }
+            run.sort_unstable_by_key(Item::key);
+            let index = &mut self.secondary_index;
+            if run.first().is_some_and(|first| index.ends_before(first.key())) {
+                index.append_sorted(run.iter().copied(), Growth::Anywhere);
+            } else {
+                for &item in &*run {
+                    index.put(item, &mut |_| {});
+                }
+            }
+        }
+        run.clear();
+    }
+
     /// Adds or replaces the only item of `leaf`, whose hash is given. The value is neither read nor copied.
     pub(super) fn put_prebuilt_leaf(&mut self, leaf: &Leaf, hash: u64) {
         self.put_with_hash(&NewItem { item: leaf.item(0), prebuilt_leaf: Some(leaf) }, hash);
@@ -270,8 +312,7 @@ impl LargeCollection {
         if let Some(log) = undo_log.0.as_mut().filter(|_| items.len() > before) {
             log.record_insert(item);
         }
-        totals.hash = totals.hash.wrapping_add(hash);
-        totals.name_and_value_bytes += item.size();
+        totals.add(item, hash);
         if *kind == Kind::SortedSet {
             secondary_index.put(score_keyed_item(item), &mut |_| {});
         } else if deadlines::has_deadline(*kind, item.order) {
@@ -505,6 +546,7 @@ fn update_after_removal(kind: Kind, item: Item<'_>, totals: &mut ElementTotals, 
 }
 
 /// Returns an element's tree key. Name hashes have 48 bits, so that a scan cursor fits in a client's double.
+#[inline]
 pub(super) fn tree_key(kind: Kind, name: &[u8]) -> Key<'_> {
     match kind {
         Kind::Stream => (StreamId::from_bytes(name).parts()[0], name),
@@ -513,6 +555,7 @@ pub(super) fn tree_key(kind: Kind, name: &[u8]) -> Key<'_> {
     }
 }
 
+#[inline]
 pub(super) fn name_keyed_item(kind: Kind, Element { name, value }: Element<'_>) -> Item<'_> {
     Item { order: tree_key(kind, name).0, name, value }
 }
@@ -521,6 +564,7 @@ fn score_keyed_item(item: Item<'_>) -> Item<'_> {
     Item { order: score::sort_key(score::decode(item.value)), ..item }
 }
 
+#[inline]
 pub(super) fn item_hash(item: Item<'_>) -> u64 {
     if item.needs_chunking() {
         return item.sum_of_chunk_hashes();

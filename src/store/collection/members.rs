@@ -9,9 +9,9 @@ use sunstar_meter as meter;
 
 use super::element::{Element, Kind};
 use super::large::{LargeCollection, LargeCollectionRef, name_keyed_item};
-use super::packed;
 use super::score::{self, EncodedScore};
 use super::value::{Collection, Storage, charge_element_read};
+use super::{int_set, packed};
 use crate::tree::{Item, SearchHint, Tree};
 
 /// The metered cost, in instructions, of looking for a member near the last one.
@@ -151,9 +151,7 @@ impl<'a> Members<'a> {
             // A set keeps its integers sorted until it gets another member.
             let integers =
                 self.list.iter().take_while(|it| decimal::read(it.name).is_some()).count();
-            sort(&mut self.list[..integers], |one, other| {
-                decimal::read(one.name).cmp(&decimal::read(other.name))
-            });
+            sort(&mut self.list[..integers], |one, other| int_set::compare(one.name, other.name));
         }
         self.list
     }
@@ -225,6 +223,9 @@ fn member_of_item((rank, item): (usize, Item<'_>)) -> Member<'_> {
 /// Sorts items of which no two are equal, and yields meanwhile. The charge depends only on their number.
 fn sort<T>(items: &mut [T], order: impl Fn(&T, &T) -> Ordering) {
     meter::charge(items.len() as u64 * u64::from(items.len().max(1).ilog2()));
+    if items.len() <= packed::ELEMENTS_MAX {
+        return items.sort_unstable_by(order);
+    }
     let mut comparisons = 0_u8;
     items.sort_unstable_by(|one, other| {
         comparisons = comparisons.wrapping_add(1);

@@ -15,6 +15,7 @@ mod int_set;
 mod large;
 mod members;
 mod packed;
+mod packing;
 mod parts;
 mod rdb;
 mod rdb_parts;

@@ -3,8 +3,6 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use sunstar_base::decimal;
-
 use super::element::{Element, Kind};
 
 pub(super) const HEADER_BYTES: usize = 2;
@@ -72,40 +70,7 @@ pub(super) fn replace_elements(
     *bytes = Cow::Owned(spliced);
 }
 
-/// Returns whether the collection still fits the packed encoding after adding the element.
-pub(super) fn fits_after_adding(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
-    let is_short = new.name.len().max(new.value.len()) <= STRING_BYTES_MAX;
-    let (fits, count_max) = match kind {
-        Kind::List => (bytes.len() + new.value.len() <= LIST_BYTES_MAX, ELEMENTS_MAX),
-        Kind::Stream => return false,
-        Kind::Hash => (is_short, ELEMENTS_MAX),
-        Kind::Set if is_integer(new) && has_only_integers(bytes) => (true, ELEMENTS_MAX),
-        Kind::Set | Kind::SortedSet => (is_short, SET_MEMBERS_MAX),
-    };
-    fits && element_count(bytes) < count_max
-}
-
-/// Returns a new element's position in a sorted set or integer set, which stay sorted. `None` means append.
-pub(super) fn sorted_insert_rank(kind: Kind, bytes: &[u8], new: Element<'_>) -> Option<usize> {
-    let mut all = elements(kind, bytes);
-    match kind {
-        Kind::SortedSet => all.position(|it| it.sort_key_by_score() > new.sort_key_by_score()),
-        Kind::Set if is_integer(new) && has_only_integers(bytes) => {
-            let number = decimal::read(new.name);
-            all.position(|it| decimal::read(it.name) > number)
-        }
-        _ => None,
-    }
-}
-
-pub(super) fn has_only_integers(set: &[u8]) -> bool {
-    elements(Kind::Set, set).all(is_integer)
-}
-
-fn is_integer(member: Element<'_>) -> bool {
-    decimal::read(member.name).is_some()
-}
-
+#[inline]
 pub(super) fn push_element(kind: Kind, element: Element<'_>, out: &mut Vec<u8>) {
     if kind != Kind::List {
         push_string(element.name, out);
@@ -118,6 +83,7 @@ pub(super) fn push_element(kind: Kind, element: Element<'_>, out: &mut Vec<u8>) 
 /// The marker byte that announces a three-byte length.
 const LONG_LENGTH_TAG: u8 = 255;
 
+#[inline]
 fn push_string(string: &[u8], out: &mut Vec<u8>) {
     match u8::try_from(string.len()) {
         Ok(length) if length < LONG_LENGTH_TAG => out.push(length),

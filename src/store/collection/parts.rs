@@ -30,6 +30,9 @@ const REMOVE_PACKED_ENTRY_TAG: u8 = 8;
 const PART_TARGET_BYTES: usize = 512 << 10;
 const LEAVES_PER_PART_MAX: usize = 4_096;
 
+/// The most items that are appended together. Their references then stay in the CPU's cache.
+const RUN_ITEMS_MAX: usize = 4_096;
+
 /// The maximum size of one segment of a serialized value: the target size plus the largest unchunked element.
 pub(crate) const PART_BYTES_MAX: usize = PART_TARGET_BYTES + 2 * VALUE_MAX + 16;
 
@@ -236,13 +239,21 @@ pub(crate) fn encode_string_part(
 impl LargeCollection {
     /// Applies one serialized batch of element changes, which [`ValueFormat::validate`] must have accepted.
     pub(crate) fn apply_part(&mut self, part: &[u8]) {
+        // A full copy has its items in order, so they are appended a run at a time.
+        let mut run = Vec::with_capacity(RUN_ITEMS_MAX.min(part.len() / 8));
         for change in decode_changes(self.kind, part) {
+            let appends = matches!(change, Put(item) if self.can_append(&run, item));
+            if !run.is_empty() && (!appends || run.len() == RUN_ITEMS_MAX) {
+                self.append(&mut run);
+            }
             match change {
+                Put(item) if appends => run.push(item),
                 Put(item) => self.put(item),
                 Remove(item) => _ = self.remove(item.key()),
                 LongItemChunk(chunk) => self.apply_chunk(chunk),
             }
         }
+        self.append(&mut run);
     }
 
     fn apply_chunk(&mut self, chunk: Chunk<'_>) {
@@ -348,6 +359,14 @@ impl LargeCollection {
     ) {
         let mut old_items = earlier.items.rest_of_leaf(at.rank_in_old).peekable();
         let mut new_items = self.items.rest_of_leaf(at.rank_in_new).peekable();
+        // Behind the end of the old version there is nothing to compare.
+        while at.rank_in_old == earlier.len()
+            && part.len() < size
+            && let Some(item) = new_items.next_if(|it| !it.needs_chunking())
+        {
+            encode_item_change(self.kind, PUT_ITEM_TAG, item, part);
+            at.rank_in_new += 1;
+        }
         while part.len() < size && at.pending_chunks.is_none() {
             let key = match (old_items.peek(), new_items.peek()) {
                 (Some(old), Some(new)) => old.key().min(new.key()),
@@ -457,6 +476,7 @@ const fn item_without_value(item: Item<'_>) -> Item<'_> {
     Item { value: &[], ..item }
 }
 
+#[inline]
 fn encode_item_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
     let is_packed = kind == Kind::Stream && stream::is_packed(item.name);
     out.push(match change {
@@ -476,6 +496,8 @@ fn decode_changes(kind: Kind, mut part: &[u8]) -> impl Iterator<Item = ItemChang
     std::iter::from_fn(move || decode_item_change(kind, &mut part))
 }
 
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "a caller that only validates then hashes no name")]
 fn decode_item_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<ItemChange<'a>> {
     let (&change, rest) = part.split_first()?;
     let mut reader = Reader(rest);
@@ -512,6 +534,8 @@ fn decode_item_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<ItemChange<
 
 /// Converts a decoded element to a B-tree item. `label` is the number stored with it: the sort key of a list element or
 /// packed stream entry, or for a hash field the bit that says whether it expires.
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "see `decode_item_change`")]
 fn to_tree_item(kind: Kind, label: u64, element: Element<'_>) -> Item<'_> {
     let Element { name, value } = element;
     let order = match kind {
@@ -523,6 +547,8 @@ fn to_tree_item(kind: Kind, label: u64, element: Element<'_>) -> Item<'_> {
     Item { order, name, value }
 }
 
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "see `decode_item_change`")]
 fn is_valid_item(kind: Kind, item: Item<'_>) -> bool {
     match kind {
         Kind::List => item.name.is_empty(),

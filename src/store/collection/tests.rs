@@ -258,3 +258,46 @@ fn malformed_values_are_refused() {
         assert_eq!(ValueFormat::validate(format.flags(), value), None, "{value:?}");
     }
 }
+
+#[test]
+fn loading_parts_has_the_effect_and_the_charge_of_single_puts() {
+    for (kind, len) in [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet].into_iter().zip(5_000..)
+    {
+        let (mut rng, mut source) = (fastrand::Rng::with_seed(len), Collection::new(kind));
+        for number in 0..len {
+            let text = number.to_string().repeat(if number % 500 == 7 { 900 } else { 2 });
+            match kind {
+                Kind::Hash => _ = source.put(text.as_bytes(), b"value"),
+                Kind::List => source.insert(source.len(), text.as_bytes()),
+                Kind::Set => _ = source.add(text.as_bytes()),
+                _ => source.set_score(text.as_bytes(), rng.i8(..).into()),
+            }
+        }
+        let source = to_large_collection(&source);
+        let [mut put, mut loaded] = [kind; 2].map(LargeCollection::new);
+        sunstar_meter::begin_call(u64::MAX);
+        source.items.items(0..source.len()).for_each(|item| put.put(item));
+        let charge = sunstar_meter::used();
+        for part_bytes in [1, 700, 1 << 20] {
+            let (mut next, mut parts) = (Some(ValueDiffCursor::default()), Vec::new());
+            while let Some(at) = next {
+                let part;
+                (_, part, next) = source.encode_next_part(None, at, part_bytes);
+                parts.push(part);
+            }
+            loaded = LargeCollection::new(kind);
+            sunstar_meter::begin_call(u64::MAX);
+            for part in &parts {
+                loaded.apply_part(part);
+            }
+            assert_eq!((sunstar_meter::used(), loaded.hash()), (charge, put.hash()), "{kind:?}");
+            assert!(
+                loaded.rank_tree().items(0..usize::MAX).eq(put.rank_tree().items(0..usize::MAX))
+            );
+        }
+        for item in source.items.items(0..source.len()) {
+            assert!(loaded.remove(item.key()), "{kind:?}: a search misses {item:?}");
+        }
+        assert_eq!((loaded.hash(), loaded.rank_tree().len()), (0, 0));
+    }
+}

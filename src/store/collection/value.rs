@@ -8,7 +8,7 @@ use sunstar_meter as meter;
 use super::deadline_order::UnexpiredFieldIter;
 use super::element::{Element, Kind};
 use super::large::{self, LOOKUP_CPU_COST, LargeCollection, LargeCollectionRef};
-use super::{int_set, packed, score};
+use super::{int_set, packed, packing, score};
 use crate::allocation::MemoryCost;
 use crate::tree::{ItemIter, Key};
 
@@ -24,6 +24,8 @@ pub struct Collection<'a> {
     pub(super) is_changed: bool,
     /// The current time in ms, for hiding expired hash fields. Zero if no field had a TTL when the key was looked up.
     pub(super) now_ms: u64,
+    /// Whether this is a set of integers that was decompressed, and has got no member since.
+    pub(super) is_decompressed: bool,
 }
 
 #[derive(Clone)]
@@ -48,21 +50,21 @@ impl<'a> Collection<'a> {
 
     #[inline]
     pub(crate) const fn with_storage(kind: Kind, storage: Storage<'a>) -> Self {
-        Self { kind, storage, is_changed: false, now_ms: 0 }
+        Self { kind, storage, is_changed: false, now_ms: 0, is_decompressed: false }
     }
 
     #[inline]
     pub(crate) fn from_packed(kind: Kind, bytes: &'a [u8]) -> Self {
         let is_compressed = int_set::is_compressed(bytes);
         let bytes = if is_compressed { int_set::decompress(bytes).into() } else { bytes.into() };
-        Self::with_storage(kind, Storage::Packed(bytes))
+        Self { is_decompressed: is_compressed, ..Self::with_storage(kind, Storage::Packed(bytes)) }
     }
 
     /// Returns the representation to store under the key, compressing a small set of integers.
     #[inline]
     pub(crate) fn into_storage(self) -> Storage<'a> {
         match self.storage {
-            Storage::Packed(set) if self.kind == Kind::Set && packed::has_only_integers(&set) => {
+            Storage::Packed(set) if self.kind == Kind::Set && int_set::has_only_integers(&set) => {
                 Storage::Packed(int_set::compress(&set).into())
             }
             storage => storage,
@@ -128,7 +130,7 @@ impl<'a> Collection<'a> {
     pub fn encoding(&self) -> &'static str {
         match (&self.storage, self.kind) {
             (_, Kind::Stream) => "stream",
-            (Storage::Packed(set), Kind::Set) if packed::has_only_integers(set) => "intset",
+            (Storage::Packed(set), Kind::Set) if int_set::has_only_integers(set) => "intset",
             (Storage::Large(_), Kind::Set | Kind::Hash) => "hashtable",
             (Storage::Large(_), Kind::SortedSet) => "skiplist",
             (Storage::Large(list), _)
@@ -193,6 +195,12 @@ impl<'a> Collection<'a> {
         }
         self.charge_lookup_cost(name);
         match &self.storage {
+            Storage::Packed(set)
+                if self.is_decompressed
+                    && let Some(is_member) = int_set::contains(set, name) =>
+            {
+                is_member.then_some(&[])
+            }
             Storage::Packed(bytes) => {
                 packed::elements(self.kind, bytes).find(|it| it.has_name(name)).map(|it| it.value)
             }
@@ -281,7 +289,7 @@ impl Collection<'_> {
             return self.put_with_deadline(name, value, 0);
         }
         let (kind, before, new) = (self.kind, self.len(), Element { name, value });
-        self.is_changed = true;
+        (self.is_changed, self.is_decompressed) = (true, false);
         if let Storage::Packed(bytes) = &mut self.storage {
             let old = packed::elements(kind, bytes).position(|it| it.has_name(name));
             if let Some(rank) = old {
@@ -291,8 +299,8 @@ impl Collection<'_> {
                 }
                 packed::replace_elements(kind, bytes, rank..rank + 1, None);
             }
-            if packed::fits_after_adding(kind, bytes, new) {
-                let rank = packed::sorted_insert_rank(kind, bytes, new)
+            if packing::fits_after_adding(kind, bytes, new) {
+                let rank = packing::sorted_insert_rank(kind, bytes, new)
                     .unwrap_or(packed::element_count(bytes));
                 packed::replace_elements(kind, bytes, rank..rank, Some(new));
                 return old.is_none();
@@ -335,7 +343,7 @@ impl Collection<'_> {
         let new = Element { name: &[], value };
         self.is_changed = true;
         match &mut self.storage {
-            Storage::Packed(bytes) if packed::fits_after_adding(Kind::List, bytes, new) => {
+            Storage::Packed(bytes) if packing::fits_after_adding(Kind::List, bytes, new) => {
                 packed::replace_elements(Kind::List, bytes, rank..rank, Some(new));
             }
             _ => self.convert_to_large().insert(rank, value),

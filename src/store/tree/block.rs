@@ -223,6 +223,12 @@ impl SortedItemBlock {
         size <= INSERT_SHIFT_BYTES_MAX || len <= INSERT_SHIFT_ITEMS_MAX && size <= BLOCK_BYTES_MAX
     }
 
+    /// Whether `len` items of `bytes` in all fit one block, whatever their sort keys.
+    #[inline]
+    pub(super) const fn takes_appends(len: usize, bytes: usize) -> bool {
+        len <= ITEMS_MAX && block_size_for(len, 8, bytes) <= BLOCK_BYTES_MAX
+    }
+
     /// Builds a block from sorted items, which must fit in one.
     pub(super) fn from_items<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
         // Leave room for future sort keys, unless the wider key encoding would make the items overflow the block.

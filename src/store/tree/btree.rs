@@ -198,10 +198,7 @@ impl Tree {
         let put = root.put(new, replaced, &mut right);
         self.len += usize::from(put == PutOutcome::Added);
         if let Some(right) = right {
-            let item_count = self.len - right.item_count;
-            let left =
-                DetachedChild { separator: Separator::default(), item_count, node: root.clone() };
-            *root = Node::Branch(Rc::new(Branch::from_children([left, right].into_iter())));
+            root.grow(self.len, right);
         }
         if put == PutOutcome::Retry {
             self.put_prebuilt(new, replaced);
@@ -281,6 +278,14 @@ impl Tree {
 }
 
 impl Node {
+    /// Puts a branch above this root and its new sibling, which have `len` items together.
+    pub(super) fn grow(&mut self, len: usize, right: DetachedChild) {
+        let item_count = len - right.item_count;
+        let left =
+            DetachedChild { separator: Separator::default(), item_count, node: self.clone() };
+        *self = Self::Branch(Rc::new(Branch::from_children([left, right].into_iter())));
+    }
+
     /// Inserts an item into this subtree. If the node splits, stores its right half in `right`.
     fn put(
         &mut self,

@@ -13,6 +13,7 @@ mod search;
 mod short_bytes;
 
 pub(crate) use self::btree::{ItemIter, NewItem, SearchHint, Tree};
+pub(crate) use self::bulk_load::Growth;
 pub(crate) use self::item::{Item, Key};
 pub(crate) use self::lazy_free::{LazyFreeHandle, LazyFreeQueue};
 pub(crate) use self::leaf::Leaf;
