@@ -18,8 +18,16 @@ pub fn push_argument(call: &mut Vec<u8>, argument: &[u8]) {
 /// # Panics
 /// As [`push_argument`].
 pub fn call_of<A: AsRef<[u8]>>(arguments: impl IntoIterator<Item = A>) -> Vec<u8> {
+    /// Room for some short arguments, so that they do not make a long one before them move.
+    const SPARE_BYTES: usize = 64;
     let mut call = Vec::new();
-    arguments.into_iter().for_each(|argument| push_argument(&mut call, argument.as_ref()));
+    for argument in arguments {
+        let bytes = size_of::<u32>() + argument.as_ref().len();
+        if call.capacity() - call.len() < bytes {
+            call.reserve(bytes + SPARE_BYTES);
+        }
+        push_argument(&mut call, argument.as_ref());
+    }
     call
 }
 

@@ -70,8 +70,8 @@ pub(crate) struct Session {
     results: VecDeque<Option<CachedResult>>,
     /// The sum of the hashes of `results` and `replies`.
     results_hash: u64,
-    /// The cached RESP replies of the Redis commands in `results`, by ascending sequence number.
-    replies: VecDeque<(Sequence, ReplyBytes)>,
+    /// The cached RESP replies of the Redis commands in `results`, by ascending sequence number, with their hashes.
+    replies: VecDeque<(Sequence, ReplyBytes, u64)>,
     /// About how many bytes `replies` takes. It depends on content alone, so replicas agree.
     replies_bytes: u64,
 }
@@ -126,7 +126,7 @@ impl Session {
 
     /// Returns the cached reply of the call with this sequence number.
     pub(crate) fn reply(&self, sequence: Sequence) -> Option<&ReplyBytes> {
-        let at = self.replies.binary_search_by_key(&sequence, |&(cached, _)| cached).ok()?;
+        let at = self.replies.binary_search_by_key(&sequence, |&(cached, ..)| cached).ok()?;
         Some(&self.replies[at].1)
     }
 
@@ -149,11 +149,11 @@ impl Session {
         let hash = self.reply_hash(sequence, &reply);
         self.results_hash = self.results_hash.wrapping_add(hash);
         self.replies_bytes += reply_memory_bytes(&reply);
-        if self.replies.back().is_none_or(|&(last, _)| last < sequence) {
-            return self.replies.push_back((sequence, reply));
+        if self.replies.back().is_none_or(|&(last, ..)| last < sequence) {
+            return self.replies.push_back((sequence, reply, hash));
         }
-        let found = self.replies.binary_search_by_key(&sequence, |&(cached, _)| cached);
-        self.replies.insert(found.expect_err("a sequence has one reply"), (sequence, reply));
+        let found = self.replies.binary_search_by_key(&sequence, |&(cached, ..)| cached);
+        self.replies.insert(found.expect_err("a sequence has one reply"), (sequence, reply, hash));
     }
 
     /// Looks up whether `sequence` is new, already executed, or outside the window.
@@ -212,11 +212,10 @@ impl Session {
             self.results_hash = self.results_hash.wrapping_sub(hash);
         }
         self.window_start = self.window_start.max(lowest_awaited);
-        while let Some((sequence, reply)) = self.replies.front()
+        while let Some((sequence, reply, hash)) = self.replies.front()
             && *sequence < self.window_start
         {
-            let hash = self.reply_hash(*sequence, reply);
-            self.results_hash = self.results_hash.wrapping_sub(hash);
+            self.results_hash = self.results_hash.wrapping_sub(*hash);
             self.replies_bytes -= reply_memory_bytes(reply);
             self.replies.pop_front();
         }
@@ -242,7 +241,7 @@ impl Session {
             Some(self.result_hash(sequence, result.as_ref()?))
         });
         let response =
-            self.replies.iter().map(|(sequence, reply)| self.reply_hash(*sequence, reply));
+            self.replies.iter().map(|(sequence, reply, _)| self.reply_hash(*sequence, reply));
         let head = self.content_hash().wrapping_sub(self.results_hash);
         hashes.chain(response).fold(head, u64::wrapping_add)
     }

@@ -8,7 +8,7 @@ use sunstar_commands::Id;
 use sunstar_store::collection::Kind;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::SlotTables;
+use sunstar_store::slots::{PREFETCH_BATCH, SlotTables};
 use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::Answer;
 use sunstar_txn::dating::ValidityWindow;
@@ -45,7 +45,11 @@ pub(crate) fn read_with_version_hash(
         if call.id() == Some(Id::CALL_COUNTSLOTS) {
             return Ok(key_set_checksum(space, first));
         }
-        call.keys().try_fold(first, |stamp, key| {
+        let mut ahead = call.keys();
+        call.keys().enumerate().try_fold(first, |stamp, (at, key)| {
+            if wants_reply && at.is_multiple_of(PREFETCH_BATCH) {
+                space.prefetch(ahead.by_ref().take(PREFETCH_BATCH));
+            }
             space.check_key(key)?;
             // Do not stop at a locked key: collecting every conflict lets the read wait for all locks at once.
             _ = space.check_key_lock(key, LockMode::Shared);

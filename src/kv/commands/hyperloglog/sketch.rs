@@ -37,6 +37,7 @@ const CORRUPT_ERROR: Failure = static_error("INVALIDOBJ Corrupted HLL object det
 pub(super) enum Sketch<'a> {
     /// The index and value of each register above zero, by index.
     Sparse(Vec<(u16, u8)>),
+    /// The whole string, so that a changed one need not be copied again.
     Dense(Cow<'a, [u8]>),
 }
 
@@ -46,7 +47,7 @@ impl<'a> Sketch<'a> {
     pub(super) fn decode(bytes: &'a [u8]) -> Outcome<Self> {
         match bytes.split_first_chunk::<HEADER_BYTES>() {
             Some(([b'H', b'Y', b'L', b'L', 0, ..], body)) if body.len() == DENSE_BYTES => {
-                Ok(Self::Dense(Cow::Borrowed(body)))
+                Ok(Self::Dense(Cow::Borrowed(bytes)))
             }
             Some(([b'H', b'Y', b'L', b'L', 1, ..], body)) => {
                 decode_sparse(body).map(Self::Sparse).ok_or(CORRUPT_ERROR)
@@ -64,25 +65,26 @@ impl<'a> Sketch<'a> {
                 bytes[4] = 1;
                 return bytes;
             }
-            bytes.truncate(HEADER_BYTES);
         }
-        bytes.extend_from_slice(self.make_dense());
-        bytes
+        let mut dense = std::mem::take(self.make_dense()).into_owned();
+        dense[..HEADER_BYTES].copy_from_slice(&bytes[..HEADER_BYTES]);
+        dense
     }
 
     pub(super) const fn is_dense(&self) -> bool {
         matches!(self, Self::Dense(_))
     }
 
-    /// Converts the sketch to the dense form, and returns the packed registers.
+    /// Converts the sketch to the dense form, and returns its string.
     pub(super) fn make_dense(&mut self) -> &mut Cow<'a, [u8]> {
         if !self.is_dense() {
-            let mut packed = vec![0; DENSE_BYTES];
-            self.for_each_register(|index, value| set_register(&mut packed, index, value));
-            *self = Self::Dense(Cow::Owned(packed));
+            let mut string = vec![0; HEADER_BYTES + DENSE_BYTES];
+            let packed = &mut string[HEADER_BYTES..];
+            self.for_each_register(|index, value| set_register(packed, index, value));
+            *self = Self::Dense(Cow::Owned(string));
         }
-        let Self::Dense(packed) = self else { unreachable!("converted above") };
-        packed
+        let Self::Dense(string) = self else { unreachable!("converted above") };
+        string
     }
 
     /// Counts an element, and returns whether a register changed.
@@ -112,7 +114,12 @@ impl<'a> Sketch<'a> {
             (_, Sketch::Sparse(_)) => {
                 other.for_each_register(|index, value| _ = self.raise_register(index, value));
             }
-            (_, Sketch::Dense(other)) => dense::merge(self.make_dense().to_mut(), other),
+            (_, Sketch::Dense(other)) => {
+                dense::merge(
+                    &mut self.make_dense().to_mut()[HEADER_BYTES..],
+                    &other[HEADER_BYTES..],
+                );
+            }
         }
     }
 
@@ -121,7 +128,8 @@ impl<'a> Sketch<'a> {
         let visit = |(index, value)| visit(index, value);
         match self {
             Self::Sparse(registers) => registers.iter().copied().for_each(visit),
-            Self::Dense(packed) => {
+            Self::Dense(string) => {
+                let packed = &string[HEADER_BYTES..];
                 let all = (0..REGISTER_COUNT).map(|index| (index, get_register(packed, index)));
                 all.filter(|&(_, value)| value > 0).for_each(visit);
             }
@@ -136,7 +144,7 @@ impl<'a> Sketch<'a> {
             Self::Sparse(_) => {
                 self.for_each_register(|_, value| histogram[usize::from(value)] += 1);
             }
-            Self::Dense(packed) => histogram = dense::histogram(packed),
+            Self::Dense(string) => histogram = dense::histogram(&string[HEADER_BYTES..]),
         }
         let all = f64::from(REGISTER_COUNT);
         let zeros = all - f64::from(histogram[1..].iter().sum::<u16>());
@@ -159,10 +167,10 @@ impl<'a> Sketch<'a> {
             }
             return true;
         }
-        let packed = self.make_dense();
-        let rises = get_register(packed, index) < value;
+        let string = self.make_dense();
+        let rises = get_register(&string[HEADER_BYTES..], index) < value;
         if rises {
-            set_register(packed.to_mut(), index, value);
+            set_register(&mut string.to_mut()[HEADER_BYTES..], index, value);
         }
         rises
     }
