@@ -196,9 +196,11 @@ fn plan_shared_commit(
     let not_delegable = Traits::KEYLESS | Traits::DEPENDENT;
     let may_delegate = is_local && !work.has_any(not_delegable);
     let own = if may_delegate { SingleGroupScript } else { WithOwnPipeline };
-    let writes = !work.has_any(Traits::READS);
+    // Other reads have cheaper routes: their keys' versions are checked, or they run in their group.
+    let begins_commit =
+        !work.has_any(Traits::READS) || !is_local && work.has_any(Traits::DEPENDENT);
     let commit_sharing = match at.batch_routing {
-        NothingInFlight | IdleAfterMultiGroup if needs_commit && writes => own,
+        NothingInFlight | IdleAfterMultiGroup if needs_commit && begins_commit => own,
         SharedCommit { .. } if needs_commit => own,
         SharedCommit { trailing_one_group_commands: ..PIGGYBACK_COMMANDS_MAX } => Piggybacked,
         _ => return None,
