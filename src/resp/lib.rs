@@ -22,7 +22,7 @@
 //! | `gateway.rs`, `commands`, `dispatch` | All of that state; handlers; the entry points |
 //!
 //! **Routes.** `plan/planner.rs` decides how a command on keys reaches its groups. Its table shows the route of each kind of work.
-//! A batch of plain reads of a group that this node leads leaves the client core out (`dispatch/local_reads.rs`).
+//! A batch of plain reads of a group that this node leads leaves the client core out (`dispatch/fast_path.rs`).
 //!
 //! **Order.** Redis executes a connection's commands one after another. Here the commands that arrive together are in flight
 //! together, as a *batch*. A read of a slot that the batch also writes travels with the writes (`connection/logged_reads.rs`), or

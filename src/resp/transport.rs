@@ -22,7 +22,7 @@ use crate::node::NodeStats;
 const CATCH_UP_READ_CONNECTION: ConnectionId =
     ConnectionId(LOCAL_CONNECTION_ID_BIT | (LOCAL_CONNECTION_ID_BIT >> 1));
 
-/// Another, for the reads that take the fast path (`dispatch/local_reads.rs`).
+/// Another, for the reads that take the fast path (`dispatch/fast_path.rs`).
 const FAST_PATH_CONNECTION: ConnectionId = ConnectionId(CATCH_UP_READ_CONNECTION.0 + 1);
 
 /// One core's Redis gateway, and the connections over which it sends commands to nodes. `S` identifies a socket.
@@ -61,7 +61,7 @@ impl<S: Copy> Transport<S> {
     /// A transport that has no links yet.
     pub const fn new(mut gateway: Gateway) -> Self {
         gateway.enable_invalidation_barriers();
-        gateway.cx.local_reads.is_enabled = true;
+        gateway.cx.fast_path.is_enabled = true;
         Self { gateway, links: VecMap::new() }
     }
 
@@ -74,7 +74,7 @@ impl<S: Copy> Transport<S> {
             return;
         }
         if connection == FAST_PATH_CONNECTION {
-            return self.gateway.cx.local_reads.send(self.gateway.cx.now, receive);
+            return self.gateway.cx.fast_path.send(self.gateway.cx.now, receive);
         }
         if connection == VOUCHER_CONNECTION {
             let requests = self.gateway.cx.calls.client.voucher_requests();
@@ -103,7 +103,8 @@ impl<S: Copy> Transport<S> {
             self.gateway.cx.advance_time(now);
             for reply in replies {
                 if let LocalReply::Answers(reply) = reply {
-                    self.gateway.on_local_reads_reply(&reply.view());
+                    let reply = reply.view();
+                    self.gateway.on_fast_frame_reply(reply.head.request, &reply);
                 }
             }
             return;
@@ -145,7 +146,7 @@ impl<S: Copy> Transport<S> {
     pub fn poll(&mut self, now: Time, stats: &dyn Fn() -> NodeStats) -> Option<TransportOutput<S>> {
         loop {
             let Some(output) = self.gateway.poll_with_stats(stats) else {
-                if self.gateway.cx.local_reads.has_unsent() {
+                if self.gateway.cx.fast_path.has_unsent() {
                     return Some(TransportOutput::ToLocalReactor(FAST_PATH_CONNECTION));
                 }
                 if !self.gateway.cx.calls.client.voucher_requests().is_empty() {

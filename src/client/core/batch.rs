@@ -30,6 +30,8 @@ pub(super) struct StagedBatch {
     /// Whether a voucher was requested for these reads. No read may be added, because the voucher would not cover it.
     pub(super) precedes_voucher: bool,
     pub(super) continuation: Option<Continuation>,
+    /// Set if the frame has a gateway's reads, and no callers (`channel/forwarded_reads.rs`).
+    pub(super) tag: Option<u64>,
 }
 
 /// Marks a frame of speculative reads that continues the frame before it (`channel/continuations.rs`).
@@ -50,7 +52,7 @@ impl StagedBatch {
 
     /// Whether no command may be added, however small.
     pub(super) fn is_closed(&self) -> bool {
-        self.atomic || self.precedes_voucher || self.is_piece()
+        self.atomic || self.precedes_voucher || self.is_piece() || self.tag.is_some()
     }
 
     pub(super) fn is_full(&self, size: usize, options: &Options) -> bool {
@@ -76,7 +78,7 @@ impl StagedBatch {
     pub(super) fn clear(&mut self) {
         self.builder.clear();
         self.callers.clear();
-        self.continuation = None;
+        (self.continuation, self.tag) = (None, None);
         (self.atomic, self.awaits_earlier_writes, self.precedes_voucher) = (false, false, false);
     }
 }
@@ -108,6 +110,8 @@ pub(super) struct Batch {
     /// Whether unsent writes must wait for this frame, and be rerouted as well if any command in it is rerouted.
     pub(super) blocks_staged_writes: bool,
     pub(super) continuation: Option<Continuation>,
+    /// Set if the frame has a gateway's reads, and no callers (`channel/forwarded_reads.rs`).
+    pub(super) tag: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

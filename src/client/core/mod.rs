@@ -31,6 +31,8 @@ mod wire_fields;
 
 pub use action::Action;
 #[doc(hidden)]
+pub use channel::ForwardedReads;
+#[doc(hidden)]
 pub use long_call::LongCall;
 pub use machine::Core;
 pub use shared::Counters;

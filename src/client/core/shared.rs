@@ -10,7 +10,7 @@ use sunstar_base::{
     Time,
 };
 use sunstar_placement::ShardMap;
-use sunstar_wire::client::{SealedRequest, encode_map_request};
+use sunstar_wire::client::{OwnedReply, SealedRequest, encode_map_request};
 
 use super::action::Action;
 use super::batch::{Batch, StagedBatch, decode_commands, is_piece};
@@ -37,6 +37,8 @@ pub(super) struct SharedState {
     pub(super) session_owner: Option<SessionOwner>,
     /// The unsent frames that ask the gateway's own node for vouchers; `None` if the driver does not pass them on.
     pub(super) voucher_requests: Option<Vec<u8>>,
+    /// The replies to a gateway's own frames of reads, with their tags.
+    pub(super) forwarded_replies: VecDeque<(u64, OwnedReply)>,
     /// Which core of each remote node forwards this client's frames, if the client limits its connections per node.
     pub(super) relay_route: Option<RelayRoute>,
     /// The latest time reported by the driver. Never decreases.
@@ -127,6 +129,7 @@ impl SharedState {
             speculative_frame_reads_max: usize::MAX,
             session_owner: None,
             voucher_requests: None,
+            forwarded_replies: VecDeque::new(),
             relay_route: None,
             routing: None,
             map_stale: true,

@@ -7,9 +7,9 @@ mod admission_queues;
 mod availability;
 mod calls;
 mod drop_reason;
+mod fast_path;
 mod flow;
 mod limits;
-mod local_reads;
 mod long_calls;
 mod messages;
 mod output;
@@ -23,7 +23,7 @@ mod submit;
 
 pub use availability::LoadingProgress;
 pub use drop_reason::DropReason;
-pub(crate) use local_reads::{LocalBatch, LocalRead, Offer};
+pub(crate) use fast_path::{FastBatch, FastRead, Offer, Target};
 pub use messages::Message;
 pub(crate) use messages::{
     CoreQuery, CoreReply, MessageBody, Pause, SubscriptionChange, sum_reports,

@@ -12,7 +12,7 @@ use sunstar_pool::Pool;
 use super::admission_queues::AdmissionQueues;
 use super::availability::NodeAvailability;
 use super::calls::EmbeddedClient;
-use super::local_reads::LocalReads;
+use super::fast_path::FastPath;
 use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{CHUNK_BYTES, Connection, Connections, SpeculationLoad};
@@ -48,7 +48,7 @@ pub(crate) struct Context {
     pub(crate) random: fastrand::Rng,
     pub(crate) connections: Connections,
     pub(crate) calls: EmbeddedClient,
-    pub(crate) local_reads: LocalReads,
+    pub(crate) fast_path: FastPath,
     pub(crate) stats: Stats,
     pub(crate) outbox: Outbox,
     pub(crate) postponed_clients: PostponedClients,
@@ -125,7 +125,7 @@ impl Context {
             outbox: Outbox::default(),
             postponed_clients: PostponedClients::default(),
             flow_control: FlowControl::default(),
-            local_reads: LocalReads::default(),
+            fast_path: FastPath::default(),
             admission: AdmissionQueues::new(&pool),
             pool,
             availability: NodeAvailability::default(),

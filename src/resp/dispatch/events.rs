@@ -245,7 +245,7 @@ impl Gateway {
     /// Whether any subsystem has work in flight or scheduled.
     fn has_work(&self) -> bool {
         self.cx.calls.is_busy()
-            || self.cx.local_reads.is_busy()
+            || self.cx.fast_path.is_busy()
             || self.broadcasts.has_in_flight()
             || self.invalidation_barriers.is_busy()
             || self.pubsub.is_busy()
@@ -327,6 +327,10 @@ impl Gateway {
             if !self.cx.calls.client.script_notes().is_empty() || !self.cx.script_events.is_empty()
             {
                 self.process_script_events();
+            }
+            if let Some((tag, reply)) = self.cx.calls.client.take_forwarded_reply() {
+                self.on_fast_frame_reply(tag, &reply.view());
+                continue;
             }
             if self.cx.calls.client.has_completions() {
                 self.process_completions();

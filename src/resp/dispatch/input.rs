@@ -247,7 +247,7 @@ impl Gateway {
                             taken += self.begin_speculative_reads(state, bytes, taken);
                         }
                         break;
-                    } else if let Some(first) = self.cx.local_reads.take_admitted() {
+                    } else if let Some(first) = self.cx.fast_path.take_admitted() {
                         taken += self.take_fast_path(state, first);
                         break;
                     }
@@ -279,7 +279,7 @@ impl Gateway {
     fn end_batch(&mut self, state: &mut Connection, executed: &[u8], queued: usize) {
         self.cx.calls.client.chain(false);
         self.cx.calls.client.share_stream(false);
-        self.cx.local_reads.offered_group = None;
+        self.cx.fast_path.offered_target = None;
         state.input.executed_since_reply_read += executed.len();
         self.cx.stats.cross_slot_ordered_commands += state.batch.cross_slot_ordered_count() as u64;
         state.save_batch_for_retry(executed);

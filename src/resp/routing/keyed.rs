@@ -73,12 +73,12 @@ impl Router {
                 send_no_touch_read(cx, state, called, args, plan, slot, scope)
             }
             Route::OneGroup(OneGroupCallKind::Plain)
-                if cx.local_reads.offered_group.is_some()
+                if cx.fast_path.offered_target.is_some()
                     && plan.access.mode == AccessMode::Read
                     && state.batch.in_flight == 0 =>
             {
                 let first = state.begin_call(called, plan.access, ReplyShape::ValueOrNull, cx.now);
-                cx.local_reads.admitted = Some(first);
+                cx.fast_path.admitted = Some(first);
                 Verdict::InFlight
             }
             Route::OneGroup(OneGroupCallKind::Plain) => {

@@ -15,7 +15,7 @@ const USUAL: &str = "$5\r\nusual\r\n";
 
 fn start<const N: usize>() -> (Harness, [ConnectionId; N]) {
     let (mut env, clients) = Harness::with_clients();
-    env.gateway.cx.local_reads.is_enabled = true;
+    env.gateway.cx.fast_path.is_enabled = true;
     assert_eq!(env.send(clients[0], "SET {a}1 usual\r\nSET {a}2 usual\r\n"), "+OK\r\n+OK\r\n");
     (env, clients)
 }
@@ -34,7 +34,7 @@ fn begin(env: &mut Harness, client: ConnectionId, text: &str) {
 /// Returns the ID and the keys or calls of each frame that takes the fast path.
 fn take_frames(env: &mut Harness) -> Vec<(u64, Vec<String>)> {
     let mut frames = Vec::new();
-    env.gateway.cx.local_reads.send(env.now, |bytes| {
+    env.gateway.cx.fast_path.send(env.now, |bytes| {
         let request = parse_request(&scan_trusted(bytes).expect("a frame")).expect("a request");
         let Request::Read(batch) = &request else { panic!("no read") };
         let keys = batch.operations().map(|it| match arguments_of(it.value) {
@@ -59,7 +59,7 @@ fn answer_with(env: &mut Harness, request: u64, outcome: Outcome, answers: &[(St
     }
     let (group, session, leader) = (GroupId(1), SessionId(0), NodeId(0));
     let head = ReplyHead { request, group, outcome, session, leader, epoch: 0 };
-    env.gateway.on_local_reads_reply(&builder.take_reply(&head).view());
+    env.gateway.on_fast_frame_reply(request, &builder.take_reply(&head).view());
     env.drain_outputs();
 }
 
@@ -126,7 +126,7 @@ fn a_read_whose_reply_had_no_room_is_repeated_on_the_general_path() {
 }
 
 #[test]
-fn only_a_batch_of_plain_reads_of_one_group_that_is_led_here_takes_it() {
+fn only_a_batch_of_plain_reads_of_one_group_takes_it() {
     let (mut env, [client]) = start();
     let map = env.gateway.topology().map.clone();
     let group_of = |key: &str| map.group_of(Slot::of_key(key.as_bytes()));
@@ -149,9 +149,9 @@ fn only_a_batch_of_plain_reads_of_one_group_that_is_led_here_takes_it() {
         env.gateway.on_input(client, text.as_bytes(), env.now);
         assert_eq!(take_frames(&mut env), [], "{text}");
         // Only the first batch is tested: the end of a long pipeline may take the fast path.
-        env.gateway.cx.local_reads.is_enabled = false;
+        env.gateway.cx.fast_path.is_enabled = false;
         assert_eq!(env.send(client, ""), replies);
-        env.gateway.cx.local_reads.is_enabled = true;
+        env.gateway.cx.fast_path.is_enabled = true;
     }
     env.gateway.update_topology(test_view(|_| Some(2)));
     env.assert_reply_prefix(client, &get, "-MOVED");
@@ -197,4 +197,30 @@ fn reads_of_any_kind_and_database_share_a_batch_until_one_fails() {
     assert_eq!(env.send(client, "SELECT 3\r\n"), "+OK\r\n");
     begin(&mut env, client, "GET {a}1\r\n");
     assert_eq!(take_frames(&mut env), [(3, vec!["IN 3 GET {a}1".to_owned()])]);
+}
+
+#[test]
+fn a_follower_forwards_whole_batches_and_falls_back_if_the_leader_is_silent() {
+    let (mut env, [_]) = start();
+    let [first, second] = [7, 8].map(|client| env.connect_plain(client));
+    env.gateway.update_topology(test_view(|_| Some(2)));
+    let pipeline = gets(&["{a}1", "{a}3", "{a}2"]);
+    let replies = format!("{USUAL}$-1\r\n{USUAL}");
+    for is_silent in [false, true] {
+        for client in [first, second] {
+            env.gateway.on_input(client, pipeline.as_bytes(), env.now);
+        }
+        assert!(env.gateway.cx.fast_path.oldest().is_some() && take_frames(&mut env).is_empty());
+        assert!(env.gateway.cx.calls.pending_by_ticket.iter().all(Option::is_none));
+        if is_silent {
+            env.is_partitioned = true;
+            env.drain_outputs();
+            assert_eq!(std::mem::take(&mut env.undelivered_frames).len(), 1);
+            env.is_partitioned = false;
+            env.tick_after(Micros::from_millis(625));
+        }
+        env.drain_outputs();
+        assert_eq!([first, second].map(|it| env.take_replies(it)), [replies.as_str(); 2]);
+        assert!(env.gateway.cx.fast_path.oldest().is_none());
+    }
 }

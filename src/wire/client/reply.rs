@@ -271,6 +271,12 @@ impl<'a> ReplyView<'a> {
         group.filter(|_| run.position() <= slot.number().into())
     }
 
+    /// Copies the head and the answers.
+    pub fn to_owned_reply(&self) -> OwnedReply {
+        let (answers, data) = (self.answers.to_vec(), self.data.to_vec());
+        OwnedReply { head: self.head, answers, data, notes: Vec::new() }
+    }
+
     /// The values of all answers, one after another.
     pub const fn concatenated_values(&self) -> &'a [u8] {
         self.data

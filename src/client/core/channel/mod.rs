@@ -13,6 +13,7 @@
 mod blocking_retry;
 mod classifier;
 mod continuations;
+mod forwarded_reads;
 mod lanes;
 mod leader_probe;
 mod leader_switch;
@@ -32,6 +33,7 @@ use sunstar_wire::client::{FLAG_ORDERED, encode_open_owned_session, encode_open_
 use sunstar_wire::map::GroupView;
 use sunstar_wire::retries::Repeat;
 
+pub use self::forwarded_reads::ForwardedReads;
 use self::members::{Lanes, LeaderProbe, VoucherRequest};
 use super::batch::{Batch, BatchState, StagedBatch, is_piece};
 use super::shared::SharedState;
@@ -394,7 +396,7 @@ impl Channel {
         let session_sequence = session.map(|(session, _)| (session, staged.first_sequence));
         let spare = shared.spare_callers.pop().unwrap_or_default();
         let callers = std::mem::replace(&mut staged.callers, spare);
-        let StagedBatch { deadline, atomic, continuation, .. } = *staged;
+        let StagedBatch { deadline, atomic, continuation, tag, .. } = *staged;
         shared.recycle_staged_batch(staged);
         let blocks_staged_writes = session_sequence.is_some()
             && self.staged_writes.front().is_some_and(|next| next.awaits_earlier_writes);
@@ -409,6 +411,7 @@ impl Channel {
             may_have_executed: false,
             blocks_staged_writes,
             continuation,
+            tag,
         };
         send_batch(&mut batch, self.index_in_channels, link, shared);
         self.in_flight.push_back(batch);

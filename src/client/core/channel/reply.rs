@@ -107,14 +107,17 @@ impl Channel {
             if self.link == Some(link) {
                 self.on_leader_hint(reply.head.leader, shared);
             }
-            return self.complete_batch(at, reply, shared);
-        }
-        let batch = &mut self.in_flight[at];
-        if !batch.is_in_flight_on(link) {
+        } else if !self.in_flight[at].is_in_flight_on(link) {
             // Ignore the rejection, because it answers an earlier attempt on a connection that the frame no longer uses.
             return Ok(());
         }
+        let batch = &mut self.in_flight[at];
+        if let Some(tag) = batch.tag {
+            self.return_forwarded_reply((at, tag), link, reply, shared);
+            return Ok(());
+        }
         match reply.head.outcome {
+            Fate::Ok => return self.complete_batch(at, reply, shared),
             status @ (Fate::NotLeader | Fate::WrongGroup) => {
                 batch.state = BatchState::WaitingToSend;
                 shared.map_stale |= status == Fate::WrongGroup;
@@ -306,7 +309,12 @@ impl Channel {
     }
 
     /// Handles a not-leader reply on `link`. `leader` is the server's leader hint, if it has one.
-    fn on_not_leader(&mut self, link: ConnectionId, leader: NodeId, shared: &mut SharedState) {
+    pub(super) fn on_not_leader(
+        &mut self,
+        link: ConnectionId,
+        leader: NodeId,
+        shared: &mut SharedState,
+    ) {
         shared.counters.redirects += 1;
         self.last_rejection = Rejection::NoLeader;
         self.leader_search_started_at.get_or_insert(shared.now);

@@ -213,7 +213,7 @@ impl Core {
     }
 
     /// The channel of a group that the newest map lists.
-    fn channel_of_group(&self, group: GroupId) -> Option<usize> {
+    pub(super) fn channel_of_group(&self, group: GroupId) -> Option<usize> {
         let position = *self.channel_by_group.get(&group)?;
         self.channels[position].is_group_in_map().then_some(position)
     }

@@ -5,10 +5,11 @@
 
 use sunstar_base::{ConnectionId, GroupId, NodeId, PeerCore, SessionOwner, Time};
 use sunstar_placement::ShardMap;
-use sunstar_wire::client::LocalReply;
+use sunstar_wire::client::{LocalReply, OwnedReply, RequestBuilder};
 use sunstar_wire::frame::trusted_frames;
 
 use super::{BadFrame, Core};
+use crate::core::channel::ForwardedReads;
 use crate::core::link::{FrameRef, LinkPurpose};
 use crate::core::relay::RelayRoute;
 
@@ -82,6 +83,36 @@ impl Core {
     #[inline]
     pub fn script_notes(&mut self) -> &mut Vec<u8> {
         self.script_notes.get_or_insert_default()
+    }
+
+    /// Whether a frame for `group` can take so many reads.
+    pub fn can_forward(&self, group: GroupId, count: usize, bytes: usize) -> bool {
+        let options = &self.shared.options;
+        self.channel_of_group(group).is_some()
+            && count <= options.frame_commands_max
+            && bytes <= options.frame_bytes_max
+    }
+
+    /// Returns the frame for the leader of `group` to which the caller must add `reads`, and its tag.
+    ///
+    /// # Panics
+    /// Unless [`Self::can_forward`] holds.
+    pub fn frame_for_forwarding(
+        &mut self,
+        group: GroupId,
+        reads: ForwardedReads,
+        now: Time,
+    ) -> (u64, &mut RequestBuilder) {
+        self.shared.advance_clock(now);
+        let position = self.channel_of_group(group).expect("the caller has asked");
+        self.mark_channel_dirty(position);
+        self.channels[position].frame_for_forwarding(reads, &mut self.shared)
+    }
+
+    /// Takes the reply to a frame of [`Self::frame_for_forwarding`], with its tag.
+    #[inline]
+    pub fn take_forwarded_reply(&mut self) -> Option<(u64, OwnedReply)> {
+        self.shared.forwarded_replies.pop_front()
     }
 
     /// Returns the frames for `VOUCHER_CONNECTION` to drain. The first call enables vouchers.

@@ -1,10 +1,11 @@
 //! A gateway's reads for another node, and the vouchers of its own.
 
-use sunstar_base::{Incarnation, Micros, NodeId, Term};
+use sunstar_base::{Incarnation, Micros, NodeId, Slot, Term};
 use sunstar_wire::client::{LocalReply, Request, Voucher, parse_request, peek_id_and_group};
 use sunstar_wire::frame::trusted_frames;
 
 use super::{Action, World};
+use crate::core::ForwardedReads;
 use crate::{Command, Options};
 
 const GET: Command<'_> = Command::Get { key: b"k" };
@@ -24,6 +25,16 @@ impl World {
         let (request, group) = peek_id_and_group(&frame).expect("a request");
         let voucher = Voucher { node: NodeId(9), incarnation: Incarnation(1), term: Term(term) };
         self.core.handle_voucher_reply(&LocalReply::Voucher { request, group, voucher }, self.now);
+    }
+
+    /// Forwards a read as the fast path does, and returns the tag of its frame.
+    fn forward(&mut self, open_tag: Option<u64>, new_tag: u64) -> u64 {
+        let group =
+            self.core.channels[self.core.channel_for_slot(Slot::of_key(b"k")).unwrap()].group;
+        let reads = ForwardedReads { count: 1, bytes: 1, open_tag, new_tag };
+        let (tag, builder) = self.core.frame_for_forwarding(group, reads, self.now);
+        builder.push_get(b"k");
+        tag
     }
 
     /// Returns the number of reads and the voucher's term of each frame that the client sends now.
@@ -51,6 +62,20 @@ fn a_voucher_covers_only_the_reads_before_its_request() {
     assert_eq!(world.take_read_frames(), [(1, Some(5))]);
     world.vouch(6);
     assert_eq!(world.take_read_frames(), [(2, Some(6))]);
+}
+
+#[test]
+fn forwarded_reads_share_a_frame_of_their_own_until_its_voucher_is_requested() {
+    let mut world = World::with_vouchers();
+    assert_eq!(world.forward(None, 1), 1);
+    world.submit(1, GET);
+    assert_eq!(world.forward(Some(1), 2), 1);
+    assert_eq!(world.take_read_frames(), []);
+    assert_eq!(world.forward(Some(1), 3), 3);
+    world.vouch(5);
+    assert_eq!(world.take_read_frames(), [(2, Some(5)), (1, Some(5))]);
+    world.vouch(6);
+    assert_eq!(world.take_read_frames(), [(1, Some(6))]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The *fast path*, for a batch of nothing but plain reads of one group that this node leads.
+//! The *fast path*, for a batch of nothing but plain reads of one group.
 //!
 //! ```text
 //!  input ─▶ first read: admission, planner ─▶ all reads ─▶ a frame ─▶ read round, store ─▶ the reply's buffer
@@ -7,14 +7,14 @@
 //! ```
 //!
 //! Only the later reads' arguments and permissions are checked. For the rest they share the first one's admission, its plan and
-//! its place among the replies. The client core is left out, and with it a ticket and an outcome for each command. So nothing
-//! here is retried: a read that gets no plain reply goes back into the input with all later ones, and takes the general path. A
+//! its place among the replies. No read has a ticket or an outcome in the client core, which only carries the frame
+//! if another node leads. So nothing here is retried: a read that gets no plain reply goes back into the input with all later ones, and takes the general path. A
 //! read has no effect, so the client cannot tell.
 
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::scope::Scope;
-use sunstar_base::{GroupId, Micros, Slot, Time};
+use sunstar_base::{Micros, Slot, Time};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_pool::Part;
 use sunstar_wire::client::{Answer, Outcome, ReplyView, Status};
@@ -23,7 +23,7 @@ use sunstar_wire::resp::{ParseStep, RequestParser, Writer};
 use super::abandoning::is_repeatable;
 use crate::commands::{ExecutionMode, execution_mode};
 use crate::connection::{Connection, LoggedArgs, Pending};
-use crate::context::{LocalBatch, LocalRead, Offer, push_scope_and_name};
+use crate::context::{FastBatch, FastRead, Offer, Target, push_scope_and_name};
 use crate::gateway::Gateway;
 use crate::plan::AccessMode;
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, keys};
@@ -52,7 +52,7 @@ impl Gateway {
         let Some(command) = plain_read(state.last_command, first) else { return };
         // Only the general path keeps the room that a repeated read has reserved for its reply.
         let is_open = !std::mem::take(&mut state.batch.has_left_fast_path)
-            && self.cx.local_reads.is_enabled
+            && self.cx.fast_path.is_enabled
             && state.pool_share.awaited_reply_bytes == 0
             && input.len() <= INPUT_BYTES_MAX
             && self.cx.group_outages.is_empty()
@@ -60,22 +60,22 @@ impl Gateway {
             && state.input.moved_error_by_slot.is_empty()
             && is_repeatable(state, &self.monitors);
         if is_open {
-            let mut offer = std::mem::take(&mut self.cx.local_reads.offer);
+            let mut offer = std::mem::take(&mut self.cx.fast_path.offer);
             offer.clear();
-            self.cx.local_reads.offered_group =
+            self.cx.fast_path.offered_target =
                 self.gather_reads(state, &mut offer, (command, first, first_end), input);
-            self.cx.local_reads.offer = offer;
+            self.cx.fast_path.offer = offer;
         }
     }
 
-    /// Puts the reads of `input` into `offer`, and returns their group if the fast path can take them all.
+    /// Puts the reads of `input` into `offer`, and returns their target if the fast path can take them all.
     fn gather_reads(
         &self,
         state: &Connection,
         offer: &mut Offer,
         (mut command, first, mut end): (&'static Command, Args<'_>, usize),
         input: &[u8],
-    ) -> Option<GroupId> {
+    ) -> Option<Target> {
         let (view, needs_check) = (&self.cx.topology, !self.acl.needs_no_check(state));
         let database = state.client_modes.database;
         let Offer { reads, calls, parser } = offer;
@@ -89,13 +89,12 @@ impl Gateway {
                 push_scope_and_name(Scope::of(database), command, calls);
                 args.iter_from(1).for_each(|it| push_argument(calls, it));
             }
-            reads.push(LocalRead { command, slot, is_get, input_end, call_end: calls.len() });
+            reads.push(FastRead { command, slot, is_get, input_end, call_end: calls.len() });
             state.batch.fits_fast_path(reads.len()).then_some(slot)
         };
         let group = view.group_of(add(command, first, end)?);
-        if view.leader(group) != Some(view.node) {
-            return None;
-        }
+        let is_local = view.leader(group)? == view.node;
+        let target = if is_local { Target::Local(group) } else { Target::Remote(group) };
         while end < input.len() {
             let step = parser.step(&input[end..], &IN_PLACE_PARSER_LIMITS);
             let Ok(ParseStep::Command(length)) = step else {
@@ -120,63 +119,64 @@ impl Gateway {
         }
         // A reply that exceeds a frame costs a second round here. A lone read that may have one gains too little for that.
         let gains = offer.reads.len() > 1 || command.has(Flags::FAST);
-        (gains && self.cx.local_reads.has_room(group, offer)).then_some(group)
+        (gains && self.cx.fast_path.has_room(target, offer, &self.cx.calls.client))
+            .then_some(target)
     }
 
     /// Stages the offered reads, of which the `first` is admitted. Returns the bytes of their input.
     pub(super) fn take_fast_path(&mut self, state: &mut Connection, first: Pending) -> usize {
-        let reads = &self.cx.local_reads.offer.reads;
+        let reads = &self.cx.fast_path.offer.reads;
         for read in &reads[1..] {
             state.batch.add(AccessMode::Read.on_slot(read.slot));
         }
-        let &LocalRead { command, input_end, .. } = reads.last().expect("the first is there");
+        let &FastRead { command, input_end, .. } = reads.last().expect("the first is there");
         state.last_command = Some(command);
-        self.cx.local_reads.stage_offer(first);
+        self.cx.fast_path.stage_offer(first, &mut self.cx.calls.client, self.cx.now);
         input_end
     }
 
     /// Answers the batches of a frame that took the fast path.
-    pub(crate) fn on_local_reads_reply(&mut self, reply: &ReplyView<'_>) {
+    pub(crate) fn on_fast_frame_reply(&mut self, request_id: u64, reply: &ReplyView<'_>) {
         let is_answered = reply.head.outcome == Outcome::Ok;
-        self.end_local_frame(reply.head.request, reply.answers().filter(|_| is_answered));
+        self.end_fast_frame(request_id, reply.answers().filter(|_| is_answered));
     }
 
     /// Returns when the oldest frame on the fast path is given up.
-    pub(super) fn local_reads_deadline(&self) -> Option<Time> {
-        let (_, sent_at) = self.cx.local_reads.oldest()?;
+    pub(super) fn fast_path_deadline(&self) -> Option<Time> {
+        let (_, sent_at) = self.cx.fast_path.oldest()?;
         Some(sent_at + Micros(self.cx.settings.command_timeout.0 / TIMEOUT_DIVISOR))
     }
 
     /// Sends the reads of the frames that are overdue on the general path.
-    pub(super) fn give_up_local_reads(&mut self) {
-        while self.local_reads_deadline().is_some_and(|at| at <= self.cx.now)
-            && let Some((request_id, _)) = self.cx.local_reads.oldest()
+    pub(super) fn give_up_fast_frames(&mut self) {
+        while self.fast_path_deadline().is_some_and(|at| at <= self.cx.now)
+            && let Some((request_id, _)) = self.cx.fast_path.oldest()
         {
-            self.end_local_frame(request_id, std::iter::empty());
+            self.end_fast_frame(request_id, std::iter::empty());
         }
     }
 
-    fn end_local_frame<'a>(
+    fn end_fast_frame<'a>(
         &mut self,
         request_id: u64,
         mut answers: impl Iterator<Item = (Answer, &'a [u8])>,
     ) {
-        let Some(frame) = self.cx.local_reads.take_answered(request_id) else { return };
+        let Some(frame) = self.cx.fast_path.take_answered(request_id) else { return };
         let mut later = &frame.reads[..];
-        for &LocalBatch { first, count } in &frame.batches {
+        for &FastBatch { first, count } in &frame.batches {
             let reads = later.split_off(..count).expect("each batch has its reads");
             let mut own = answers.by_ref().take(count);
-            self.end_local_batch(&first, reads, &mut own);
+            self.end_fast_batch(&first, reads, &mut own);
             own.for_each(drop);
         }
-        self.cx.local_reads.recycle(frame);
+        self.cx.fast_path.recycle(frame);
     }
 
     /// Writes a batch's replies as far as `answers` are plain and fit the pool, and puts the other reads back.
-    fn end_local_batch<'a>(
+    fn end_fast_batch<'a>(
         &mut self,
         first: &Pending,
-        reads: &[LocalRead],
+        reads: &[FastRead],
         answers: impl Iterator<Item = (Answer, &'a [u8])>,
     ) {
         let cx = &mut self.cx;
@@ -190,7 +190,7 @@ impl Gateway {
         }
         let (mut answered_count, statistics) = (0, &mut cx.stats.statistics);
         let mut write =
-            |writer: &mut Writer<'_>, read: &LocalRead, (answer, value): (Answer, &[u8])| {
+            |writer: &mut Writer<'_>, read: &FastRead, (answer, value): (Answer, &[u8])| {
                 match answer.status {
                     _ if value.len() > bytes_max => return false,
                     Status::Ok if read.is_get => writer.bulk(value),

@@ -1,9 +1,10 @@
-//! The frames of reads that take the fast path (`dispatch/local_reads.rs`).
+//! The frames of reads that take the fast path (`dispatch/fast_path.rs`).
 
 use std::collections::VecDeque;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Slot, Time};
+use sunstar_client::core::{Core, ForwardedReads};
 use sunstar_commands::Command;
 use sunstar_wire::client::{RequestBuilder, SealedRequest};
 use sunstar_wire::resp::RequestParser;
@@ -12,15 +13,15 @@ use crate::connection::Pending;
 
 /// A core's reads on the fast path.
 #[derive(Default)]
-pub(crate) struct LocalReads {
+pub(crate) struct FastPath {
     /// Whether the driver passes frames to this node's reactors.
     pub(crate) is_enabled: bool,
-    /// The group to which the batch that is being executed may take the fast path, with the reads in `offer`.
-    pub(crate) offered_group: Option<GroupId>,
+    /// Where the batch that is being executed may take the fast path to, with the reads in `offer`.
+    pub(crate) offered_target: Option<Target>,
     pub(crate) offer: Offer,
     /// That batch's first command, from when the planner has admitted it until the others have joined it.
     pub(crate) admitted: Option<Pending>,
-    /// The next frame of each group. It is kept when empty, for its buffers.
+    /// The next frame of each group that is led here. It is kept when empty, for its buffers.
     staged: VecMap<GroupId, (RequestBuilder, FrameReads)>,
     has_unsent: bool,
     /// The frames that await their answers, oldest first.
@@ -30,10 +31,18 @@ pub(crate) struct LocalReads {
     spare_reads: FrameReads,
 }
 
+/// A group that reads go to, by where its leader is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Target {
+    Local(GroupId),
+    /// The client core carries the frame, because it has the connections.
+    Remote(GroupId),
+}
+
 /// The reads that a connection may send on the fast path.
 #[derive(Default)]
 pub(crate) struct Offer {
-    pub(crate) reads: Vec<LocalRead>,
+    pub(crate) reads: Vec<FastRead>,
     /// Each read's call, or its key if it `is_get`.
     pub(crate) calls: Vec<u8>,
     /// Parses the reads after the first. It is between two commands.
@@ -41,7 +50,7 @@ pub(crate) struct Offer {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct LocalRead {
+pub(crate) struct FastRead {
     pub(crate) command: &'static Command,
     pub(crate) slot: Slot,
     /// Whether the read is sent as the native protocol's `Get`, which is cheaper than a call.
@@ -53,7 +62,7 @@ pub(crate) struct LocalRead {
 
 /// One connection's batch of reads. They share the reply position of the `first`.
 #[derive(Clone, Copy)]
-pub(crate) struct LocalBatch {
+pub(crate) struct FastBatch {
     pub(crate) first: Pending,
     pub(crate) count: usize,
 }
@@ -61,12 +70,13 @@ pub(crate) struct LocalBatch {
 /// The batches of one frame, and all their reads in order.
 #[derive(Default)]
 pub(crate) struct FrameReads {
-    pub(crate) batches: Vec<LocalBatch>,
-    pub(crate) reads: Vec<LocalRead>,
+    pub(crate) batches: Vec<FastBatch>,
+    pub(crate) reads: Vec<FastRead>,
 }
 
 struct SentFrame {
     request_id: u64,
+    target: Target,
     sent_at: Time,
     reads: FrameReads,
 }
@@ -78,40 +88,78 @@ impl Offer {
         self.calls.clear();
         self.parser.shrink_buffers();
     }
-}
 
-impl LocalReads {
-    /// Whether the next frame for `group` can take the reads of `offer`.
-    pub(crate) fn has_room(&self, group: GroupId, Offer { reads, calls, .. }: &Offer) -> bool {
-        let staged = self.staged.get(&group).map(|(it, _)| (it.len(), it.data_len()));
-        let (staged_count, staged_bytes) = staged.unwrap_or_default();
-        let bytes = calls.len() + reads.len() * size_of::<Slot>();
-        RequestBuilder::fits_frame(staged_count + reads.len(), staged_bytes + bytes)
+    /// The most bytes that the reads add to a frame.
+    const fn frame_bytes(&self) -> usize {
+        self.calls.len() + self.reads.len() * size_of::<Slot>()
     }
 
-    /// Returns the first offered read if the planner has admitted it. Otherwise the offer ends.
-    #[inline]
-    pub(crate) fn take_admitted(&mut self) -> Option<Pending> {
-        self.offered_group.take_if(|_| self.admitted.is_none());
-        self.admitted.take()
-    }
-
-    /// Adds the offered reads, of which the `first` is admitted, to the next frame for their group.
-    pub(crate) fn stage_offer(&mut self, first: Pending) {
-        let group = self.offered_group.take().expect("they were offered");
-        let ((builder, frame), mut start) = (self.staged.entry(group).or_default(), 0);
-        for read in &self.offer.reads {
-            let call =
-                &self.offer.calls[std::mem::replace(&mut start, read.call_end)..read.call_end];
+    /// Adds the reads, of which the `first` is admitted, to a frame and to what is kept of it.
+    fn write(&self, first: Pending, builder: &mut RequestBuilder, frame: &mut FrameReads) {
+        let mut start = 0;
+        for read in &self.reads {
+            let call = &self.calls[std::mem::replace(&mut start, read.call_end)..read.call_end];
             if read.is_get {
                 builder.push_get(call);
             } else {
                 builder.push_read_call(read.slot, call);
             }
         }
-        frame.reads.extend_from_slice(&self.offer.reads);
-        frame.batches.push(LocalBatch { first, count: self.offer.reads.len() });
-        self.has_unsent = true;
+        frame.reads.extend_from_slice(&self.reads);
+        frame.batches.push(FastBatch { first, count: self.reads.len() });
+    }
+}
+
+impl FastPath {
+    /// Whether the next frame for `target` can take the reads of `offer`.
+    pub(crate) fn has_room(&self, target: Target, offer: &Offer, client: &Core) -> bool {
+        let (count, bytes) = (offer.reads.len(), offer.frame_bytes());
+        match target {
+            Target::Local(group) => {
+                let staged = self.staged.get(&group).map(|(it, _)| (it.len(), it.data_len()));
+                let (staged_count, staged_bytes) = staged.unwrap_or_default();
+                RequestBuilder::fits_frame(staged_count + count, staged_bytes + bytes)
+            }
+            Target::Remote(group) => client.can_forward(group, count, bytes),
+        }
+    }
+
+    /// Returns the first offered read if the planner has admitted it. Otherwise the offer ends.
+    #[inline]
+    pub(crate) fn take_admitted(&mut self) -> Option<Pending> {
+        self.offered_target.take_if(|_| self.admitted.is_none());
+        self.admitted.take()
+    }
+
+    /// Adds the offered reads, of which the `first` is admitted, to the next frame for their group.
+    pub(crate) fn stage_offer(&mut self, first: Pending, client: &mut Core, now: Time) {
+        match self.offered_target.take().expect("they were offered") {
+            Target::Local(group) => {
+                let (builder, frame) = self.staged.entry(group).or_default();
+                self.offer.write(first, builder, frame);
+                self.has_unsent = true;
+            }
+            Target::Remote(group) => self.forward_offer(first, group, client, now),
+        }
+    }
+
+    fn forward_offer(&mut self, first: Pending, group: GroupId, client: &mut Core, now: Time) {
+        let target = Target::Remote(group);
+        let newest = self.in_flight.iter_mut().rfind(|it| it.target == target);
+        self.last_request_id += 1;
+        let reads = ForwardedReads {
+            count: self.offer.reads.len(),
+            bytes: self.offer.frame_bytes(),
+            open_tag: newest.as_ref().map(|it| it.request_id),
+            new_tag: self.last_request_id,
+        };
+        let (request_id, builder) = client.frame_for_forwarding(group, reads, now);
+        if let Some(frame) = newest.filter(|it| it.request_id == request_id) {
+            return self.offer.write(first, builder, &mut frame.reads);
+        }
+        let mut reads = std::mem::take(&mut self.spare_reads);
+        self.offer.write(first, builder, &mut reads);
+        self.in_flight.push_back(SentFrame { request_id, target, sent_at: now, reads });
     }
 
     #[inline]
@@ -130,7 +178,12 @@ impl LocalReads {
             self.spare_frame = builder.seal(request_id, group, None, spare);
             receive(self.spare_frame.bytes());
             let reads = std::mem::replace(reads, std::mem::take(&mut self.spare_reads));
-            self.in_flight.push_back(SentFrame { request_id, sent_at: now, reads });
+            self.in_flight.push_back(SentFrame {
+                request_id,
+                target: Target::Local(group),
+                sent_at: now,
+                reads,
+            });
         }
     }
 
@@ -157,8 +210,8 @@ impl LocalReads {
     }
 }
 
-impl std::fmt::Debug for LocalReads {
+impl std::fmt::Debug for FastPath {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "LocalReads({} frames in flight)", self.in_flight.len())
+        write!(f, "FastPath({} frames in flight)", self.in_flight.len())
     }
 }
