@@ -94,8 +94,8 @@ pub enum PeerBody<'a> {
         body: &'a [u8],
         /// The sending group.
         sender: GroupId,
-        /// The hop count: 1 from the sending leader, plus 1 for each forwarding node. 0 from an older release, which
-        /// does not set `sender`.
+        /// The hop count: 1 from the sending leader, plus 1 for each forwarding node. 0 from a member of the receiving
+        /// group, which is no relay.
         sent: u8,
     },
     /// A message or an entry of a newer kind, or an append whose index overflows. It is ignored, as if it were lost.

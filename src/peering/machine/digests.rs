@@ -1,6 +1,6 @@
 //! Fetches other nodes' status summaries (digests) for the status page, piggybacked on failure detector pings.
 //!
-//! Summaries are sent only on request, and are opaque bytes here. Nodes of older releases answer without one.
+//! Summaries are sent only on request, and are opaque bytes here.
 
 use std::sync::Arc;
 

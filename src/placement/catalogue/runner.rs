@@ -314,14 +314,10 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Writes `entry` to the list of backups, and returns whether the list then shows its status (such as complete).
-    /// The change is validated here first, because a shard master of release 0.1.3 does not validate it.
     fn record_entry(&mut self, entry: BackupEntry) -> Result<bool, String> {
         let (location, stage) = (entry.location.clone(), entry.stage());
-        let (change, mut catalogue) = (CatalogueChange::Note(entry), self.backup_io.catalogue()?);
-        if catalogue.accepts_change(&change) {
-            self.backup_io.change(&change)?;
-            catalogue = self.backup_io.catalogue()?;
-        }
+        self.backup_io.change(&CatalogueChange::Note(entry))?;
+        let catalogue = self.backup_io.catalogue()?;
         Ok(catalogue.find(&location).is_some_and(|it| it.node.is_some() && it.stage() == stage))
     }
 

@@ -33,7 +33,7 @@ impl Replica {
         let missed: Vec<_> = lasting.map(|(&node, _)| node).collect();
         let missed_by = |node| match links.report(node, timeout, now) {
             _ if node == own => Some(&missed[..]),
-            // An empty report means that the member cannot lead for some other reason, or runs an older release.
+            // An empty report means that the member cannot lead for some other reason.
             Some([]) => None,
             report => core.peers.is_up(node).then(|| report.unwrap_or_default()),
         };

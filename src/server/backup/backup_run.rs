@@ -44,7 +44,7 @@ pub(super) struct BackupOptions {
     pub(super) rate_limit: RateLimit,
     /// How long to keep retrying without progress.
     pub(super) timeout: Duration,
-    /// The users and settings to back up. Without settings, backup format 1 is used, which older releases can read.
+    /// The users and settings to back up. Without settings, backup format 1 is used.
     pub(super) metadata: UsersAndSettings,
     /// Reports new restore points to the cluster. Present only for a continuous (`--follow`) backup.
     pub(super) reporter: Option<BackgroundReporter>,

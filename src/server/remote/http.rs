@@ -94,7 +94,7 @@ pub(crate) fn get_response_and_cluster_id(
     send_request(address, Request::get(path), "", timeout)
 }
 
-/// A response and the cluster ID in its headers. Nodes omit the ID while starting, and before release 0.1.5.
+/// A response and the cluster ID in its headers. Nodes omit the ID while starting.
 type ResponseWithClusterId = (Response, Option<ClusterId>);
 
 fn send_request(

@@ -41,10 +41,7 @@ impl Core {
         for group in &view.groups {
             let position = self.channel_by_group.get(&group.group).copied();
             if let Some(position) = position.filter(|&it| self.channels[it].has_lanes()) {
-                // Servers of an earlier release leave `other_leaders` empty while they know only one leader.
-                let (first, others) = ([group.leader], &group.other_leaders[..]);
-                let others = if others.is_empty() { &first[..] } else { others };
-                let channel = &mut self.channels[position];
+                let (channel, others) = (&mut self.channels[position], &group.other_leaders);
                 channel.update_lane_leaders(group.leader, others, is_fetching, &mut self.shared);
                 self.mark_channel_dirty(position);
             }

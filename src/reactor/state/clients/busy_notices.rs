@@ -1,6 +1,6 @@
 //! Notices that a group is busy with long-running commands, so that waiting clients do not assume that it has failed.
 //!
-//! A notice is a reply to request 0 with the outcome `Overloaded`. Clients of earlier releases ignore it.
+//! A notice is a reply to request 0 with the outcome `Overloaded`.
 //!
 //! A busy group sends one twice a second. A slow call yields to the core's other groups every two milliseconds.
 
