@@ -95,14 +95,6 @@ pub fn read_dump(payload: &[u8]) -> Result<Value, Error> {
     read_with_limits(payload, usize::MAX, u16::MAX)
 }
 
-/// Like [`read_legacy`], with the RDB version of Redis 7.4 as the maximum.
-///
-/// # Errors
-/// See `read_legacy`.
-pub fn read_as_redis_7_4(payload: &[u8], size_max: usize) -> Result<Value, Error> {
-    read_legacy(payload, size_max, REDIS_7_4_VERSION)
-}
-
 /// Like [`read_with_limits`], but limits strings and elements to 1 MiB, as before cluster version 4.
 ///
 /// # Errors

@@ -293,7 +293,7 @@ fn values_round_trip_at_every_encoding_boundary() {
             payload::read_dump(&dumped).unwrap() == value,
             "they differ, and are too long to show"
         );
-        let old = payload::read_as_redis_7_4(&dumped, usize::MAX).unwrap();
+        let old = payload::read_legacy(&dumped, usize::MAX, REDIS_7_4_VERSION).unwrap();
         assert!(
             old == if text.len() > VALUE_MAX { Value::TooLarge } else { value.clone() },
             "they differ, and are too long to show"
