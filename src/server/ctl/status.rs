@@ -321,7 +321,7 @@ pub(crate) mod tests {
     fn the_overview_adds_other_nodes_and_groups_and_yields_to_newer_answers() {
         let core =
             json!({ "replicas": 3, "commands": 4, "reads": 5, "state_bytes": 6, "stalls": 0 });
-        let led = |term: u64| json!({ "leader": 3, "term": term, "keys": 0, "lags": [[3, 0], [4, 0]], "learners": [4] });
+        let led = |term: u64| json!({ "leader": 3, "term": term, "keys": 0, "lags": [[3, 0], [4, 0]], "learners": [4], "has_given_all": true });
         let overview = json!({
             "node": 1,
             "nodes": [

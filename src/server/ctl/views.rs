@@ -352,7 +352,7 @@ pub(super) mod tests {
         };
         view.groups[0].progress =
             Some(GroupProgress { epoch: 6, arriving: 100, ..GroupProgress::default() });
-        view.groups[2].leaving = true;
+        (view.groups[2].leaving, view.groups[2].left) = (true, true);
         view
     }
 
@@ -405,8 +405,7 @@ pub(super) mod tests {
     #[test]
     fn a_group_is_leaving_while_it_has_slots_and_a_past_map_says_so() {
         let mut view = sample_placement_view();
-        view.groups[2].progress =
-            Some(GroupProgress { epoch: 7, leaving: 1, ..GroupProgress::default() });
+        view.groups[2].left = false;
         assert_eq!(group_state(&view, &view.groups[2]), "leaving");
         let past = EpochView { view, newest: 8 };
         assert_eq!(past.heading(), "epoch 7: a past map");

@@ -1,7 +1,9 @@
 //! Fuzzes client, server and peer frames. The input gives the kind and the body, and gets a valid header.
 
 use sunstar::base::limits::{CLIENT_FRAME_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term};
+use sunstar::base::{
+    AlignedBuf, ClusterId, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term,
+};
 use sunstar::raft::MessageBody;
 use sunstar::wire::allowance::{AllowanceView, OnMemoryFull, encode_allowance};
 use sunstar::wire::backup::{BackupRequest, BackupStep, FetchRequest};
@@ -128,8 +130,9 @@ pub(super) fn client_seeds() -> Vec<Vec<u8>> {
         frames.push(frame);
     };
     let (group, session) = (GroupId(1), SessionId(65_536));
-    add(&mut |out| ClientHello::default().encode(out));
-    add(&mut |out| ClientHello::default().encode_with_credentials(Some((b"app", b"secret")), out));
+    let hello = ClientHello::new(ClusterId(0), group);
+    add(&mut |out| hello.encode(out));
+    add(&mut |out| hello.encode_with_credentials(Some((b"app", b"secret")), out));
     add(&mut |out| ClientHelloReply::default().encode(out));
     add(&mut |out| encode_open_session(1, group, out));
     add(&mut |out| encode_close_session(2, group, session, out));
