@@ -34,6 +34,10 @@ const LOCK_FREE_ATTEMPTS: u32 = 2;
 /// attempt keeps the locks of earlier ones.
 const ATTEMPTS_MAX: u32 = 16;
 
+/// The instructions of a batch of calls that runs under locks, some 30 ms. Writers of its keys wait meanwhile, so a heavier
+/// batch fails, and the gateway sends its calls in smaller ones.
+const LOCKED_BATCH_WORK_MAX: u64 = 16 * Limits::STANDARD.time_slice_work;
+
 /// A script is charged at most this much time per round trip. Any excess was spent waiting for a lock or a group.
 const CHARGED_ROUND_TRIP_TIME_MAX: Micros = Micros::from_millis(50);
 
@@ -237,7 +241,11 @@ impl RunInput<'_> {
         let (mut copies, free_bytes) =
             (empty_state(ReplayRules::NEWEST, run.groups.timestamp_ms()), run.free_memory_bytes());
         copies.assumed_data_size_and_growth.0 = free_bytes as u64;
-        let limits = run.groups.strictest_call_limits;
+        let mut limits = run.groups.strictest_call_limits;
+        let link = &run.groups.link;
+        if link.0.borrow().has_multiple_clients && link.resume_context().txn_holds_locks {
+            limits.work_max = limits.work_max.min(LOCKED_BATCH_WORK_MAX);
+        }
         let mut space = new_scratch_keyspace(&mut copies, dispatch, free_bytes);
         (space.limits, space.script_sources) = (&limits, self.script_sources.clone());
         space.group_position.log_position.index.0 = run.groups.config.nonce;

@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::call::call_of;
 use sunstar_base::limits::CALL_MAX;
-use sunstar_base::{Micros, Slot, Time, WallTime};
+use sunstar_base::{ClusterVersion, Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
 use sunstar_txn::rehearsal::{Cue, MessagesBySlot};
-use sunstar_txn::{Keepers, SlotRanges, Transaction};
+use sunstar_txn::{EACH, Keepers, SlotRanges, Transaction};
 
-use super::groups::{SLOTS, TestGroups};
+use super::groups::{KEYS, SLOTS, TestGroups};
 use crate::{Rehearsal, RehearsalConfig, ResumeContext};
 
 #[derive(Default)]
@@ -19,6 +20,24 @@ struct TestGateway {
     last_nonce: u64,
     /// The slots in the home slot's group; all others form a second group. If empty, each slot is its own group.
     home_group_slots: Vec<Slot>,
+    /// Whether a rehearsal is told that it holds locks, as after a conflict.
+    has_had_conflict: bool,
+}
+
+#[test]
+fn only_a_light_batch_runs_under_locks() {
+    let succeeds = |count, has_had_conflict| {
+        let mut groups = TestGroups::new(ClusterVersion::NEWEST, true, false);
+        for (slot, key) in SLOTS.iter().zip(&KEYS[..2]) {
+            let members = (0..5_000).map(|it| format!("m{it}"));
+            groups.write(*slot, &[call_of(["SADD", key]), call_of(members)].concat()).unwrap();
+        }
+        let read = call_of(["SINTERCARD", "2", KEYS[0], KEYS[1]]);
+        let call = [call_of([EACH]), call_of(vec![&read; count])].concat();
+        let gateway = TestGateway { has_had_conflict, ..TestGateway::default() };
+        run_coordinator(&mut groups, gateway, Method::Rehearsed, &SLOTS[..1], call).is_some()
+    };
+    assert_eq!([succeeds(128, false), succeeds(2, true), succeeds(128, true)], [true, true, false]);
 }
 
 /// Runs `call` at the gateway on copies of its keys, then commits. Returns the reply, or `None` if it hit a limit.
@@ -122,6 +141,7 @@ impl Host<Vec<u8>> for TestGateway {
     }
 
     fn rehearse(&mut self, responses: MessagesBySlot, txn_holds_locks: bool) -> Cue {
+        let txn_holds_locks = txn_holds_locks || self.has_had_conflict;
         let context = ResumeContext { now: Time(0), txn_holds_locks, free_memory_bytes: 0 };
         self.rehearsal.as_mut().expect("it has begun").resume(responses, context)
     }
