@@ -13,6 +13,18 @@ use super::unrouted::{Caller, CommandRole, UnroutedCommand};
 use super::wire_fields::WireFields;
 use crate::api::{Evidence, Options, Place};
 
+/// Reads that a gateway adds to a frame together.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct ForwardedReads {
+    pub count: usize,
+    pub bytes: usize,
+    /// The tag of the frame that they may join if it is not sent yet.
+    pub open_tag: Option<u64>,
+    /// The tag for a frame that they begin.
+    pub new_tag: u64,
+}
+
 /// The commands collected for a request frame that is still being built and has not been sent.
 #[derive(Default)]
 pub(super) struct StagedBatch {

@@ -31,7 +31,7 @@ mod wire_fields;
 
 pub use action::Action;
 #[doc(hidden)]
-pub use channel::ForwardedReads;
+pub use batch::ForwardedReads;
 #[doc(hidden)]
 pub use long_call::LongCall;
 pub use machine::Core;

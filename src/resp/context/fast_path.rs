@@ -120,7 +120,9 @@ impl FastPath {
                 let (staged_count, staged_bytes) = staged.unwrap_or_default();
                 RequestBuilder::fits_frame(staged_count + count, staged_bytes + bytes)
             }
-            Target::Remote(group) => client.can_forward(group, count, bytes),
+            Target::Remote(group) => {
+                client.can_forward(group, offer.reads.iter().map(|it| it.slot), bytes)
+            }
         }
     }
 

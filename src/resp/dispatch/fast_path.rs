@@ -14,7 +14,7 @@
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::scope::Scope;
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::{GroupId, Micros, Slot, Time};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_pool::Part;
 use sunstar_wire::client::{Answer, Outcome, ReplyView, Status};
@@ -189,6 +189,7 @@ impl Gateway {
             state.replies.out = cx.outbox.spare_buffers.pop().unwrap_or_default();
         }
         let (mut answered_count, statistics) = (0, &mut cx.stats.statistics);
+        let client = &mut cx.calls.client;
         let mut write =
             |writer: &mut Writer<'_>, read: &FastRead, (answer, value): (Answer, &[u8])| {
                 match answer.status {
@@ -197,6 +198,12 @@ impl Gateway {
                     Status::NotFound if read.is_get => writer.null(),
                     // An error may come from a limit that the general path does not have.
                     Status::Ok if value.first() != Some(&b'-') && writer.resp3(value).is_ok() => {}
+                    Status::WrongSlot => {
+                        if let Ok(target) = answer.number.try_into() {
+                            client.follow_redirect(read.slot, GroupId(target));
+                        }
+                        return false;
+                    }
                     _ => return false,
                 }
                 if read.is_get {

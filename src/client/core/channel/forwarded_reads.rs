@@ -8,20 +8,8 @@ use sunstar_base::ConnectionId;
 use sunstar_wire::client::{Outcome as Fate, ReplyView, RequestBuilder};
 
 use super::Channel;
-use crate::core::batch::StagedBatch;
+use crate::core::batch::{ForwardedReads, StagedBatch};
 use crate::core::shared::SharedState;
-
-/// Reads that a gateway adds to a frame together.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-pub struct ForwardedReads {
-    pub count: usize,
-    pub bytes: usize,
-    /// The tag of the frame that they may join if it is not sent yet.
-    pub open_tag: Option<u64>,
-    /// The tag for a frame that they begin.
-    pub new_tag: u64,
-}
 
 impl Channel {
     /// Returns the frame to which `reads` must be added, and its tag.

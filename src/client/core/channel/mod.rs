@@ -33,7 +33,6 @@ use sunstar_wire::client::{FLAG_ORDERED, encode_open_owned_session, encode_open_
 use sunstar_wire::map::GroupView;
 use sunstar_wire::retries::Repeat;
 
-pub use self::forwarded_reads::ForwardedReads;
 use self::members::{Lanes, LeaderProbe, VoucherRequest};
 use super::batch::{Batch, BatchState, StagedBatch, is_piece};
 use super::shared::SharedState;

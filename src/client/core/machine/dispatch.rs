@@ -107,10 +107,7 @@ impl Core {
             } else if self.channel_for_slot(slot) != Some(source_channel) {
                 self.shared.unrouted_commands.push(command);
             } else if let Some(target_channel) = self.channel_of_group(target) {
-                let map_owner = self.mapped_channel_for_slot(slot);
-                let redirect = Redirect { source_channel, target_channel, map_owner };
-                self.shared.map_stale |=
-                    self.redirects.record(slot, redirect, self.shared.now, &mut self.shared.random);
+                self.record_redirect(slot, source_channel, target_channel);
                 self.shared.unrouted_commands.push(command);
             } else {
                 let waiting = self.redirects.remove_redirect(slot);
@@ -118,6 +115,18 @@ impl Core {
                 self.defer_until_new_map(command);
             }
         }
+    }
+
+    pub(super) fn record_redirect(
+        &mut self,
+        slot: Slot,
+        source_channel: usize,
+        target_channel: usize,
+    ) {
+        let map_owner = self.mapped_channel_for_slot(slot);
+        let redirect = Redirect { source_channel, target_channel, map_owner };
+        self.shared.map_stale |=
+            self.redirects.record(slot, redirect, self.shared.now, &mut self.shared.random);
     }
 
     /// Discards all slot redirects, which a newer map supersedes, and requeues their paused commands.

@@ -3,13 +3,13 @@
 //! Frames are passed by reference, because their channels keep them for retries. Sessions, retries and routing are
 //! those of any connection.
 
-use sunstar_base::{ConnectionId, GroupId, NodeId, PeerCore, SessionOwner, Time};
+use sunstar_base::{ConnectionId, GroupId, NodeId, PeerCore, SessionOwner, Slot, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::{LocalReply, OwnedReply, RequestBuilder};
 use sunstar_wire::frame::trusted_frames;
 
 use super::{BadFrame, Core};
-use crate::core::channel::ForwardedReads;
+use crate::core::batch::ForwardedReads;
 use crate::core::link::{FrameRef, LinkPurpose};
 use crate::core::relay::RelayRoute;
 
@@ -85,12 +85,26 @@ impl Core {
         self.script_notes.get_or_insert_default()
     }
 
-    /// Whether a frame for `group` can take so many reads.
-    pub fn can_forward(&self, group: GroupId, count: usize, bytes: usize) -> bool {
-        let options = &self.shared.options;
-        self.channel_of_group(group).is_some()
-            && count <= options.frame_commands_max
+    /// Whether a frame for `group` can take reads of `slots`, none of which is known to have left it.
+    pub fn can_forward(
+        &self,
+        group: GroupId,
+        mut slots: impl ExactSizeIterator<Item = Slot>,
+        bytes: usize,
+    ) -> bool {
+        let (options, channel) = (&self.shared.options, self.channel_of_group(group));
+        channel.is_some()
+            && slots.len() <= options.frame_commands_max
             && bytes <= options.frame_bytes_max
+            && slots.all(|slot| self.redirects.channel_for_slot(slot).or(channel) == channel)
+    }
+
+    /// Records that a forwarded read of `slot` was sent on to `target`, so that its retry goes straight there.
+    pub fn follow_redirect(&mut self, slot: Slot, target: GroupId) {
+        let channels = self.channel_for_slot(slot).zip(self.channel_of_group(target));
+        if let Some((source, target)) = channels.filter(|(source, target)| source != target) {
+            self.record_redirect(slot, source, target);
+        }
     }
 
     /// Returns the frame for the leader of `group` to which the caller must add `reads`, and its tag.
