@@ -389,6 +389,12 @@ impl Log {
         self.live_segment_count() as u64 * self.config.segment_bytes
     }
 
+    /// Returns the mean size of the entries in a full segment, if one is in use.
+    pub fn entry_bytes_per_segment(&self) -> Option<u64> {
+        let full = self.segment_index.segments.iter().rev().skip(1);
+        full.clone().map(|it| it.entry_bytes).sum::<u64>().checked_div(full.len() as u64)
+    }
+
     /// How many segments are in use.
     pub fn live_segment_count(&self) -> usize {
         self.segment_index.segments.len()

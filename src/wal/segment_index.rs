@@ -39,6 +39,8 @@ pub(super) struct Segment {
     salt: u64,
     /// The positions of the segment's batches that contain entries.
     batch_extents: BatchExtents,
+    /// The size of all entries that were written here. Most of the rest pads batches to whole blocks.
+    pub(super) entry_bytes: u64,
     /// The groups that still need this segment. Grows only in the last segment.
     pinning_groups: VecMap<GroupId, SegmentPin>,
     /// The newest batch at the time when the segment was found to be unneeded. The segment is kept until that batch is
@@ -258,6 +260,7 @@ impl SegmentIndex {
     /// Keeps the newest segment from being released, because no snapshot covers its entry of `group` at `index`.
     fn pin_last_segment(&mut self, group: GroupId, index: Index, bytes: usize) {
         let current = self.segments.back_mut().expect("an entry lies in a segment");
+        current.entry_bytes += bytes as u64;
         let pin = current.pinning_groups.entry(group).or_default();
         pin.last = pin.last.max(index);
         pin.entry_bytes += bytes;

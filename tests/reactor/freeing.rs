@@ -88,13 +88,37 @@ fn a_log_grows_as_large_as_its_state_while_the_volume_has_room() {
     let (often, short) = overwrite(&mut cluster, scarce);
     let (seldom, long) = overwrite(&mut cluster, ample);
     assert!((3..=6).contains(&seldom) && often >= 2 * seldom, "{often}, then {seldom} snapshots");
-    // The log grows by half of the state while a snapshot is written.
-    assert!(short < 12 && (13..18 + short).contains(&long), "{short}, then {long} segments");
+    // A segment takes seven writes, so as many bytes of entries fill 14. The log grows by half while a snapshot is written.
+    assert!(short < 12 && (15..21 + short).contains(&long), "{short}, then {long} segments");
     overwrite(&mut cluster, scarce);
     assert!(cluster.status(id).log_segments <= short, "it is cut once room is scarce");
     cluster.restart_all();
     cluster.run_until(5_000, Cluster::is_settled_and_up);
     assert_eq!(client.get(&mut cluster, &keys[99]), Some(vec![7; 32_000]));
+}
+
+#[test]
+fn padding_brings_on_no_snapshot_unless_it_fills_much_of_the_disk() {
+    // The state has 12 segments, and each write a batch of its own. Returns the segments in use when a snapshot begins.
+    let segments_at_snapshot = |value_bytes| {
+        let (mut cluster, id) = (Cluster::new(1, 1, SEGMENT_BYTES, 1), N1);
+        let mut client = Client::open(&mut cluster, 1, BUSY);
+        for at in 0..100 {
+            let key = key_of(&cluster, BUSY, &format!("k{at}-"));
+            client.put(&mut cluster, &key, &vec![7; 32_000]);
+        }
+        let (key, mut was_making) = (key_of(&cluster, BUSY, "hot"), true);
+        let mut beginnings = (0..10_000).filter_map(|_| {
+            cluster.reactor_mut(id).record_free_space(u64::MAX);
+            client.put(&mut cluster, &key, &vec![7; value_bytes]);
+            let status = cluster.status(id);
+            let begins = !std::mem::replace(&mut was_making, status.makes_snapshot) && was_making;
+            begins.then_some(status.log_segments)
+        });
+        beginnings.nth(1).expect("the log brings on snapshots")
+    };
+    let [dense, padded] = [30_000, 100].map(segments_at_snapshot);
+    assert!((13..=16).contains(&dense) && (19..=20).contains(&padded), "{dense} and {padded}");
 }
 
 #[test]

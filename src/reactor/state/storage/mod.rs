@@ -30,6 +30,8 @@ pub(crate) struct LogRetention {
     pub instructions_since_check: u64,
     /// Whether the disk has space for long logs as well as snapshots (`storage::size_limit`); false until known.
     pub has_disk_space: bool,
+    /// The bytes of a segment that hold no entry, as last measured.
+    pub padding_per_segment: u64,
     /// The followers that are catching up, each with the first entry kept for it (`storage::lagging_followers`).
     pub lagging_followers: VecMap<(GroupId, NodeId), Index>,
     /// Whether a lagging follower was added whose entries the log has not yet been told to retain.
