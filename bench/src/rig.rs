@@ -213,7 +213,9 @@ impl Rig {
         let keys = self.keys(load);
         let line =
             format!("{flags}-c {clients} -P {pipeline} -r {keys} -d {value_size} -- {command}");
-        self.benchmark(address, Length::Seconds(self.options.seconds.get()), &line)
+        let drove = self.benchmark(address, Length::Seconds(self.options.seconds.get()), &line)?;
+        // A sequence of commands counts as one.
+        Ok(Drove { ops: drove.ops.div_ceil(command.split(" ; ").count() as u64), ..drove })
     }
 
     /// The time of a raw durable write on the servers' disk, in µs.
@@ -254,7 +256,7 @@ pub(crate) struct Load {
     /// As tables show it.
     #[serde(skip)]
     pub(crate) name: &'static str,
-    /// Words separated by spaces, with the placeholders of `valkey-benchmark`.
+    /// Words separated by spaces, with the placeholders of `valkey-benchmark`. ` ; ` separates the commands of a sequence.
     pub(crate) command: String,
     pub(crate) clients: usize,
     /// Commands that a client sends at once.

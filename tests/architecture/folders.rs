@@ -13,7 +13,7 @@ use crate::source::{SourceFile, folder_of_crate, named_paths};
 pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     (
         "bench/src",
-        &["redis", "compare", "cores", "floor", "log", "merged", "raft", "report", "turns", "wide"],
+        &["redis", "compare", "cores", "floor", "log", "merged", "raft", "wide", "report", "turns"],
     ),
     ("src/admin", &["replacement"]),
     ("src/cli", &[]),

@@ -13,7 +13,7 @@ use super::results::{BASELINE, Results};
 use crate::error::BenchError;
 use crate::nodes::{self, Shape};
 use crate::redis::bullmq::BullMq;
-use crate::rig::{self, Load, Rig};
+use crate::rig::{self, Load, Rig, SET};
 
 /// The name of the system that serves reads under a lease.
 pub(crate) const LEASES: &str = "With leases";
@@ -61,6 +61,7 @@ pub(crate) enum Workload {
     OneSet,
     OneGet,
     Set,
+    AwaitedSet,
     Get,
     PipelinedSet,
     PipelinedGet,
@@ -80,6 +81,10 @@ impl Workload {
             Self::OneSet => Load::set().alone(),
             Self::OneGet => Load::get().alone(),
             Self::Set => Load::set(),
+            // Valkey then promises what Sunstar always does: a majority has the write on disk.
+            Self::AwaitedSet => {
+                Load::new("`SET` and `WAITAOF 1 1`", &format!("{SET} ; WAITAOF 1 1 0"))
+            }
             Self::Get => Load::get(),
             Self::PipelinedSet => Load::set().pipelined(),
             Self::PipelinedGet => Load::get().pipelined(),

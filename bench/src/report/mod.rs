@@ -5,6 +5,7 @@
 //! the machine move from the captions to the top of the page.
 
 mod caption;
+mod commands;
 mod failover;
 mod first_seconds;
 mod memory;
@@ -94,6 +95,8 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
 enum Section {
     /// Throughput and latency beside Valkey with two replicas.
     Valkey,
+    /// The CPU time of all commands beside Valkey's.
+    Commands,
     /// Latency, disk writes and memory while a large data set is overwritten, beside Valkey.
     Overwrites,
     /// The first five seconds of `sunstar dev` beside later ones.
@@ -127,7 +130,9 @@ impl Section {
         let valkey = || options.rig.valkey.version();
         Ok(match self {
             Self::Valkey => Some(options.beside_valkey.peers(&options.rig)?),
-            Self::Overwrites | Self::Memory => Some(format!("Valkey {}", valkey()?)),
+            Self::Commands | Self::Overwrites | Self::Memory => {
+                Some(format!("Valkey {}", valkey()?))
+            }
             Self::Cores | Self::ThreeNodes | Self::OneNode | Self::Restart => {
                 Some(format!("`valkey-benchmark` {}", valkey()?))
             }
@@ -137,7 +142,7 @@ impl Section {
     }
 
     fn has_headlines(self) -> bool {
-        matches!(self, Self::Valkey | Self::Etcd | Self::Cores)
+        matches!(self, Self::Valkey | Self::Commands | Self::Etcd | Self::Cores)
     }
 
     fn check_markers(self, checkout: &Path) -> Result<(), BenchError> {
@@ -166,6 +171,7 @@ impl Section {
         let plain = |tables| Findings { tables, ..Findings::default() };
         match self {
             Self::Valkey => throughput::beside_valkey(rig, &options.beside_valkey),
+            Self::Commands => commands::measure(rig),
             Self::Overwrites => overwrites::measure(rig, options.overwrite_seconds),
             Self::FirstSeconds => first_seconds::measure(rig).map(plain),
             Self::Etcd => throughput::beside_etcd(rig, &options.etcd),

@@ -101,8 +101,9 @@ fn compared(ratio: f64, peer: &str) -> String {
 /// The median ratios that show no difference.
 const NOISE: RangeInclusive<f64> = 0.85..=1.15;
 /// The README's rows.
-const HEADLINES: [(Workload, &str); 8] = [
+const HEADLINES: [(Workload, &str); 9] = [
     (Workload::Set, "`SET`, 50 clients"),
+    (Workload::AwaitedSet, "With `WAITAOF`, an equal promise"),
     (Workload::Get, "`GET`, 50 clients"),
     (Workload::PipelinedSet, "`SET`, 50 pipelines of 32"),
     (Workload::PipelinedGet, "`GET`, likewise"),

@@ -19,7 +19,7 @@ pub(super) struct Word {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Size {
+pub(crate) enum Size {
     /// Strings of 16 bytes, and collections of 10 elements.
     Small,
     /// Strings of 32 KiB, and collections of 10,000 elements.
