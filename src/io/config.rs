@@ -38,7 +38,7 @@ pub struct NodeConfig {
     pub admin_addr: Option<SocketAddr>,
     /// The number of cores. Each is one thread with one reactor.
     pub smp: usize,
-    /// The CPU to pin each core to. With `overprovisioned`, the CPUs that all threads share.
+    /// The CPUs from which each core gets one. With `overprovisioned`, all threads share them.
     pub cpuset: Vec<usize>,
     /// How many CPUs the process may keep busy, if its control groups limit that.
     pub cpu_quota: Option<usize>,

@@ -55,6 +55,7 @@ pub use sunstar_resp::validate_setting;
 pub use system::MessageLog;
 pub use system::allocator::Allocator;
 pub use system::cgroup::CgroupLimits;
+pub use system::pinning::{PinnedCpus, Topology};
 
 // The request and response types of the administration port.
 pub use sunstar_reactor::{

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use rustix::process::{Pid, getpriority_process};
 use rustix::thread::{CpuSet, sched_getaffinity};
-use sunstar_testbed::{Shape, wait_for, wait_until};
+use sunstar_testbed::{Cluster, Shape, wait_for, wait_until};
 
-use crate::support::testbed;
+use crate::support::{ONE, testbed};
 
 #[test]
 fn an_overprovisioned_node_stays_on_its_cpus() {
@@ -27,7 +27,6 @@ fn background_work_takes_the_free_cpus_or_all_and_backups_give_way() {
     for smp in 1..=cpus.len() {
         let cluster =
             testbed().start_with(Shape { nodes: 1, smp }, &["--overprovisioned=false", &cpuset]);
-        let background = cpus[smp % cpus.len()..].to_vec();
         let place = cluster.directory().join("backups");
         wait_until("the cluster has a list", || cluster.ctl().json(&["backups"]).0 == 0);
         cluster.ctl().done(&[
@@ -43,7 +42,10 @@ fn background_work_takes_the_free_cpus_or_all_and_backups_give_way() {
             wait_for("the thread runs", || placement(Path::new(&tasks), &name))
         };
         let (first, nice) = thread("core-0");
-        assert_eq!(first, cpus[..1]);
+        // Another test's node may have the first CPU.
+        assert!(first.len() == 1 && cpus.contains(&first[0]), "{first:?}");
+        let is_free = |cpu: &usize| smp == cpus.len() || !first.contains(cpu);
+        let background: Vec<_> = cpus.iter().copied().filter(is_free).collect();
         for name in ["admin", "sampler", "snapshots", "segments"] {
             assert_eq!(thread(name), (background.clone(), nice), "{name}");
         }
@@ -53,6 +55,19 @@ fn background_work_takes_the_free_cpus_or_all_and_backups_give_way() {
         assert_eq!(child, (background, (nice + 10).min(19)));
         assert_eq!(thread("backups"), child);
     }
+}
+
+#[test]
+fn two_nodes_of_one_host_take_different_cpus_or_warn() {
+    let start = |more: &[&str]| {
+        let cluster = testbed().start_with(ONE, &[&["--overprovisioned=false"], more].concat());
+        let tasks = format!("/proc/{}/task", cluster.all()[0].process().pid());
+        (placement(Path::new(&tasks), "Name:\tcore-0\n").expect("it runs").0, cluster)
+    };
+    let warns = |cluster: &Cluster| cluster.all()[0].log().contains("its own --cpuset");
+    let ((first, running), (second, cluster)) = (start(&[]), start(&[]));
+    assert!(first != second || warns(&cluster), "both are on {first:?}");
+    assert!(warns(&start(&[&format!("--cpuset={}", first[0])]).1) || warns(&running));
 }
 
 /// Returns the CPUs and the `nice` value of a task whose status has `line`.

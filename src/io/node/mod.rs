@@ -42,6 +42,7 @@ use super::data_dir::{
 use super::ram_watcher::RamWatcher;
 use super::ring::{CoreWaker, Listeners, StateSharedByCores, connect_cores};
 use super::starting::{Ports, StartupReporter};
+use super::system::pinning::{PinnedCpus, Topology};
 use super::system::{Clock, allocator};
 
 /// Checks that a node could start with `config`. The only side effect is creating the data directory.
@@ -112,6 +113,8 @@ fn serve<F: FnOnce()>(
     let locked = LockedDir::new(&config)?;
     check_no_rival_cluster(&config.data_dir)?;
     let mut listeners = bind(&config)?;
+    // The ports are free, so the node's former process has ended and released its CPUs.
+    let _pinned = (!config.overprovisioned).then(|| claim_cpus(&mut config));
     let clock = Clock::start();
     let ports = Ports {
         admin: listeners.admin.as_ref().map(TcpListener::try_clone).transpose()?,
@@ -174,6 +177,17 @@ fn serve<F: FnOnce()>(
     finished();
     tracing::info!(node = %node.config.node, "stopped");
     result
+}
+
+/// Puts the CPUs of the cores first in `config.cpuset`.
+fn claim_cpus(config: &mut NodeConfig) -> PinnedCpus {
+    let pinned = Topology::read(&config.cpuset).claim(config.smp);
+    config.cpuset.clone_from(&pinned.order);
+    tracing::info!(cpus = ?config.cpuset[..config.smp].to_vec(), "the cores are pinned");
+    if let Some(warning) = pinned.warning() {
+        tracing::warn!("{warning}");
+    }
+    pinned
 }
 
 /// Sets the map that the cores recover with, which is the stored one if possible. Returns the map that `--join` has

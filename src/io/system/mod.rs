@@ -16,6 +16,7 @@ pub(super) mod heap_pages;
 mod message_log;
 mod notifier;
 mod operations;
+pub(super) mod pinning;
 pub(super) mod process;
 mod receive_buffers;
 mod ring;

@@ -10,7 +10,8 @@ use sunstar_cli::{bool_flag, errln, out, outln, output_flag, table, value_flag, 
 
 use super::joining;
 use crate::base::Micros;
-use crate::io::{CheckStatus, Finding, NodeConfig, check_machine};
+use crate::base::collections::ColdSort;
+use crate::io::{CheckStatus, Finding, NodeConfig, Topology, check_machine};
 use crate::server::config::machine::MachineResources;
 use crate::server::config::membership::Membership;
 use crate::server::config::resources::ram_warning;
@@ -48,7 +49,8 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     };
     let duration = Micros::from_millis(*matches.get_one("measure-ms").expect("it has a default"));
     let (system_checks, disk) = check_machine(&node, duration);
-    let mut findings = vec![check_cpus(&node, &machine), check_memory(&node, &machine)];
+    let topology = Finding::ok("topology", Topology::read(&node.cpuset).describe());
+    let mut findings = vec![topology, check_cpus(&node, &machine), check_memory(&node, &machine)];
     findings.extend(system_checks);
 
     let limit = if matches.get_flag("strict") { CheckStatus::Warn } else { CheckStatus::Fail };
@@ -69,17 +71,22 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
 
 fn check_cpus(config: &NodeConfig, machine: &MachineResources) -> Finding {
     let (cores, cpuset) = (config.smp, &config.cpuset);
-    let placement = if config.overprovisioned {
-        format!("sharing CPUs {}", cpu_list::format(cpuset))
+    let (placement, crowding) = if config.overprovisioned {
+        (format!("sharing CPUs {}", cpu_list::format(cpuset)), None)
     } else {
-        format!("pinned to CPUs {}", cpu_list::format(&cpuset[..cores]))
+        let pinned = Topology::read(cpuset).claim(cores);
+        let mut taken = pinned.order[..cores].to_vec();
+        taken.cold_sort();
+        (format!("pinned to CPUs {}", cpu_list::format(&taken)), pinned.warning())
     };
     let quota = machine.cpu_quota.map_or_default(|quota| format!(", cgroup quota {quota}"));
     let available = machine.cpu_quota.map_or(cpuset.len(), |quota| quota.min(cpuset.len()));
-    Finding::ok("cpus", format!("--smp {cores}, {placement}{quota}")).warn_if(
-        cores > available,
-        &format!("Cores will wait for CPU time: set --smp {available}, or allow more CPUs"),
-    )
+    Finding::ok("cpus", format!("--smp {cores}, {placement}{quota}"))
+        .warn_if(
+            cores > available,
+            &format!("Cores will wait for CPU time: set --smp {available}, or allow more CPUs"),
+        )
+        .warn_if(crowding.is_some(), &crowding.unwrap_or_default())
 }
 
 fn check_memory(config: &NodeConfig, machine: &MachineResources) -> Finding {
