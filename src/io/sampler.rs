@@ -87,6 +87,7 @@ impl MetricsSamplerHandle {
                 zone: config.zone.clone(),
                 flags: config.policy_overrides.clone(),
                 cores: config.core_count(),
+                auto_placement: config.auto_placement,
                 group_bytes_max: config.group_bytes_max,
                 ..NodeState::default()
             },
@@ -157,10 +158,18 @@ impl SamplerThread {
     /// Reports this node's state to the shard master and returns the tasks that it assigns. If the master does not
     /// respond, its previous response is kept, since the policy rarely changes.
     fn report_to_shard_master(&mut self, now: Time) -> Option<NodeTasks> {
-        let (NodeState { zone, flags, cores, group_bytes_max, .. }, backup) =
+        let (NodeState { zone, flags, cores, auto_placement, group_bytes_max, .. }, backup) =
             (self.base_node_report.clone(), self.backup_thread.status(now));
         let sampled = self.monitor.node_state()?;
-        let state = Box::new(NodeState { zone, flags, cores, group_bytes_max, backup, ..sampled });
+        let state = Box::new(NodeState {
+            zone,
+            flags,
+            cores,
+            auto_placement,
+            group_bytes_max,
+            backup,
+            ..sampled
+        });
         let mut plan_status =
             *self.ask_shard_master(MasterRequest::State { node: self.node, state })?.outlook?;
         let tasks = std::mem::take(&mut plan_status.chores);

@@ -2,8 +2,8 @@
 //! a time.
 //!
 //! ```text
-//! nodes' states ──▶ Supervisor ──▶ PlanInput ──plan──▶ repair ─▶ return ─▶ zones ─▶ bytes ─▶ load
-//!       ▲               │                                └──── the first that has a step ────┘
+//! nodes' states ──▶ Supervisor ──▶ PlanInput ──plan──▶ repair ─▶ return ─▶ zones ─▶ bytes ─▶ cores ─▶ load
+//!       ▲               │                                └──── the first that has a step ─────────────┘
 //!       └─ PlanStatus ◀─┘                                                  ▼
 //!                                             an operator's command ──▶ refit ──▶ check ──▶ the log
 //! ```
@@ -14,6 +14,7 @@
 mod admission;
 mod backup_tasks;
 mod capacity;
+mod core_groups;
 mod evacuation;
 mod evictable;
 mod flags;

@@ -7,7 +7,7 @@ use super::admission::safety_checked_command;
 use super::capacity::MemoryUtilization;
 use super::formatting::join;
 use super::plan_input::{NodeHealth, PlanInput, ProposedStep};
-use super::{group_size, load_balance, memory_balance, mismatches, repair, zones};
+use super::{core_groups, group_size, load_balance, memory_balance, mismatches, repair, zones};
 use crate::{Command, GroupInfo, META};
 
 /// How many seconds all nodes must have been up before balancing starts.
@@ -103,8 +103,8 @@ fn validate_proposal(
     }
 }
 
-/// Balances memory, splits large groups, and then balances load. Without `--balance`, slots are still spread over more
-/// groups under memory pressure.
+/// Balances memory, splits large groups, adds groups for new cores, and then balances load. Without `--balance`, slots are
+/// still spread over more groups under memory pressure.
 fn propose_balancing(
     input: &PlanInput<'_>,
     is_whole: bool,
@@ -148,6 +148,13 @@ fn propose_balancing(
         let all =
             all.map(|command| SafetyCheckedStep { command, debounce_delay: step.debounce_delay });
         return all.or_else(|| validate_proposal(input, &step, waits));
+    } else if is_whole
+        && let Some((command, debounce_delay)) = core_groups::plan_groups_for_cores(input)
+    {
+        match safety_checked_command(input.stats, input.view, command) {
+            Ok(command) => return Some(SafetyCheckedStep { command, debounce_delay }),
+            Err(violation) => waits.push(format!("new cores need groups; but {violation}")),
+        }
     } else if balances && is_whole {
         return validate_proposal(input, &load_balance::plan_load_balance(input)?, waits);
     }

@@ -25,6 +25,8 @@ pub struct NodeState {
     pub memory: u64,
     /// The node's core count; 0 if not reported.
     pub cores: u16,
+    /// The node's `--auto-placement`.
+    pub auto_placement: bool,
     /// The node's `--max-group-size`, if set.
     pub group_bytes_max: Option<u64>,
     /// The cluster's `maxmemory`; 0 means no limit.

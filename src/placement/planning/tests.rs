@@ -1,6 +1,7 @@
 //! Tests the supervisor against a model cluster that follows the map instantly. No step may reduce a group's fault
 //! tolerance, or give a replica to a node that is down.
 
+mod core_groups;
 mod group_size;
 mod growth;
 
