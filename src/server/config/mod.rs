@@ -59,6 +59,16 @@ pub(crate) struct ClusterInfo {
     pub(crate) shard_map: ShardMap,
 }
 
+/// Parses each setting alone, without the defaults that depend on the machine or on other settings.
+pub(crate) fn read_settings(layers: &Layers) -> Result<Settings, ConfigError> {
+    let mut settings = Settings::default();
+    for setting in SETTINGS {
+        let read = setting.field.set(&mut settings, &layers.get(setting.name).text);
+        read.map_err(|cause| layers.value_error(setting.name, &cause))?;
+    }
+    Ok(settings)
+}
+
 impl Config {
     /// Parses and validates the layers, deriving unset values from the machine.
     ///
@@ -68,11 +78,7 @@ impl Config {
         layers: &Layers,
         machine: &MachineResources,
     ) -> Result<Self, ConfigError> {
-        let mut settings = Settings::default();
-        for setting in SETTINGS {
-            let read = setting.field.set(&mut settings, &layers.get(setting.name).text);
-            read.map_err(|cause| layers.value_error(setting.name, &cause))?;
-        }
+        let mut settings = read_settings(layers)?;
         resources::fit_config_to_machine(&mut settings.node, layers, machine)?;
         let membership = Membership::from_settings(&mut settings, layers)?;
         check_heartbeat_interval(&settings.node, layers)?;

@@ -101,9 +101,11 @@ impl Options {
 
     /// Returns the command that starts the cluster in `folder` again as it runs now. Its files have the other options.
     pub(crate) fn restart_command(&self, folder: &Path) -> String {
+        let smp = self.smp.map(|it| it.to_string());
         let flags = [
             ("--dir", Some(&folder.display().to_string())),
             ("--config", self.config.as_ref()),
+            ("--smp", smp.as_ref()),
             ("--memory", self.memory.as_ref()),
             ("--cpuset", self.cpuset.as_ref()),
             ("--io-backend", self.io_backend.as_ref()),

@@ -42,7 +42,7 @@ pub(crate) fn plan_nodes(folder: &Path, options: &Options) -> Result<Vec<NodeSet
     let ids: Vec<NodeId> = (1..=u64::from(NODE_COUNT)).map(NodeId).collect();
     let is_new = ids.iter().all(|&id| !config_path(folder, id).exists());
     if is_new {
-        write_config_files(folder, &ids, options)?;
+        write_config_files(folder, &ids, &tuning.shape(options)?)?;
     }
     ids.iter().map(|&id| read_node_setup(folder, id, options, &tuning)).collect()
 }
@@ -66,9 +66,6 @@ fn read_node_setup(
         let path = path.display();
         Failure::usage(format!("{path} was made for {flag} {value}: give that, or another --dir"))
     };
-    if options.smp.is_some_and(|wanted| wanted != settings.node.smp as u64) {
-        return Err(mismatch("--smp", &settings.node.smp));
-    }
     let groups = &layers.get("cluster.groups").text;
     if options.groups.is_some_and(|wanted| wanted.to_string() != *groups) {
         return Err(mismatch("--groups", groups));
@@ -289,11 +286,33 @@ mod tests {
     }
 
     #[test]
-    fn reused_folder_rejects_a_different_core_count() {
+    fn a_file_shapes_a_new_cluster_like_the_flags() {
+        let written = |options: Options, file: &str| {
+            let folder = tempfile::tempdir().expect("made");
+            let path = folder.path().join("mine.toml");
+            fs::write(&path, file).expect("writable");
+            let options = Options { config: Some(path.display().to_string()), ..options };
+            let nodes = plan_nodes(folder.path(), &options).expect("planned");
+            let text = fs::read_to_string(&nodes[0].config_path).expect("written");
+            text.split_once("groups = ").expect("it has groups").1.to_owned()
+        };
+        let plain = || Options { smp: None, ..test_options(1) };
+        assert!(written(plain(), "reactor.smp = 2").starts_with("6\n"));
+        assert_eq!(written(plain(), "reactor.smp = 2"), written(test_options(2), ""));
+        assert_eq!(
+            written(plain(), "cluster.groups = 4\ncluster.lanes = 2"),
+            written(Options { groups: Some(4), lanes: Some(2), ..plain() }, "")
+        );
+    }
+
+    #[test]
+    fn a_reused_folder_takes_another_core_count() {
         let folder = tempfile::tempdir().expect("made");
         plan_nodes(folder.path(), &test_options(1)).expect("planned");
-        let error = plan_nodes(folder.path(), &test_options(2)).err().expect("refused");
-        assert!(error.text.contains("was made for --smp 1"), "{}", error.text);
+        assert_eq!(
+            plan_nodes(folder.path(), &test_options(2)).expect("read")[0].flags,
+            ["--smp=2"]
+        );
     }
 
     #[test]
@@ -308,7 +327,10 @@ mod tests {
         let matches = crate::server::dev::command().get_matches_from(words.lines().skip(1));
         let again = Options::from_args(&matches);
         assert_eq!(again.dir.as_deref().map(Path::new), Some(folder.path()), "{line}");
-        assert_eq!(plan_nodes(folder.path(), &again).expect("read")[0].flags, ["--memory=600MiB"]);
+        assert_eq!(
+            plan_nodes(folder.path(), &again).expect("read")[0].flags,
+            ["--smp=2", "--memory=600MiB"]
+        );
     }
 
     #[test]
@@ -322,7 +344,7 @@ mod tests {
         };
         let text = "node.id = 'n9'\nreactor.memory = '1GiB'\nreactor.smp = 4\nraft.election_timeout_ms = 2000";
         let nodes = plan_with(text, Some("600MiB")).expect("planned");
-        assert_eq!(nodes[2].flags, ["--memory=600MiB", "--election-timeout-ms=2000"]);
+        assert_eq!(nodes[2].flags, ["--smp=1", "--memory=600MiB", "--election-timeout-ms=2000"]);
         let error = |text, memory| plan_with(text, memory).err().expect("refused").text;
         assert!(error("reactor.memory = 'much'", None).contains("mine.toml"));
         assert!(error("", Some("much")).contains("flag --memory"));

@@ -1,4 +1,4 @@
-//! The settings that one run of `sunstar dev` adds to its nodes' files, from `--config`, `--memory` and `--io-backend`.
+//! The settings that one run of `sunstar dev` adds to its nodes' files, from `--config`, `--smp`, `--memory` and `--io-backend`.
 
 use std::path::Path;
 
@@ -6,6 +6,7 @@ use sunstar_cli::errln;
 
 use super::options::Options;
 use crate::server::config::layers::{ConfigError, Layers, RawValue, SettingOrigin};
+use crate::server::config::read_settings;
 use crate::server::config::settings::{SETTINGS, Setting};
 use crate::server::config::sources::add_file;
 
@@ -23,9 +24,10 @@ impl Tuning {
         if let Some(path) = &options.config {
             add_file(&mut layers, Path::new(path))?;
         }
-        let mut settings = Vec::new();
+        let (mut settings, smp) = (Vec::new(), options.smp.map(|it| it.to_string()));
         for setting in SETTINGS {
             let own_flag = match setting.flag {
+                "smp" => smp.as_ref(),
                 "memory" => options.memory.as_ref(),
                 "io-backend" => options.io_backend.as_ref(),
                 _ => None,
@@ -35,7 +37,6 @@ impl Tuning {
             }
             let value = layers.get(setting.name);
             let is_overridden = match setting.flag {
-                "smp" => options.smp.is_some(),
                 "groups" => options.groups.is_some(),
                 "lanes" => options.lanes.is_some(),
                 _ => false,
@@ -50,6 +51,22 @@ impl Tuning {
             }
         }
         Ok(Self(settings))
+    }
+
+    /// Returns `options` with the cores, groups and lanes of these settings, from which a new cluster's files are made.
+    ///
+    /// # Errors
+    /// If a setting has an invalid value.
+    pub(crate) fn shape(&self, options: &Options) -> Result<Options, ConfigError> {
+        let mut layers = Layers::new();
+        self.add_to(&mut layers);
+        let settings = read_settings(&layers)?;
+        Ok(Options {
+            smp: Some(settings.node.smp as u64).filter(|&it| it > 0),
+            groups: options.groups.or(settings.group_count.map(u64::from)),
+            lanes: options.lanes.or(settings.lane_count),
+            ..options.clone()
+        })
     }
 
     /// Adds the settings to those of a node's file.
