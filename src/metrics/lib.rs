@@ -15,6 +15,7 @@
 //! asks. With 256 nodes they are about 15 seconds old. Each node keeps its own history and its last 50 events in memory.
 
 pub mod causes;
+mod core_use;
 mod dial_tracker;
 mod digest;
 mod exposition;

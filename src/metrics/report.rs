@@ -248,7 +248,10 @@ impl KeyPlacementReport {
         let memory = outlook.and_then(|it| it.spreading.as_ref()).filter(|_| layout.is_automatic());
         let memory = memory.map_or_default(|text| format!(" {text}"));
         let load = match forecast {
-            Some(forecast) => format!(" As for load, {forecast}."),
+            Some(forecast) => match forecast.reason_not_to_spread() {
+                Some(reason) => format!(" Load does not spread them now, because {reason}."),
+                None => " They spread if this load lasts.".to_owned(),
+            },
             None if layout.is_automatic() => {
                 " Load does not spread them while slots move, or a node is down or has --auto-placement=false."
                     .to_owned()

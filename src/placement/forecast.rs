@@ -15,7 +15,6 @@
 //! and the cluster does not undo a wrong step.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::collections::VecSet;
@@ -165,14 +164,22 @@ impl LoadForecast {
 
     /// Returns the reason not to spread the slots over more groups, if there is one.
     pub const fn reason_not_to_spread(&self) -> Option<&'static str> {
+        // Below this gain in capacity, spreading does not pay even for commands on single slots.
+        let needed = SPEEDUP_PERCENT_MIN as u64 * SINGLE_SLOT_CPU_COST.base_percent / 100;
         if self.busy_percent < CPU_SATURATED_PERCENT {
             Some("no core is full")
         } else if self.loading_percent >= BULK_LOAD_THRESHOLD_PERCENT {
             Some("data is being loaded")
-        } else if self.throughput_percent < SPEEDUP_PERCENT_MIN {
-            Some("spreading would gain too little")
-        } else {
+        } else if self.throughput_percent >= SPEEDUP_PERCENT_MIN {
             None
+        } else if (self.cores_percent as u64) < needed {
+            Some("the node has too few other cores that could take work")
+        } else if (self.cpus_percent as u64) < needed {
+            Some("the machine has too little idle CPU time")
+        } else if self.hot_slot_percent as u64 * needed > 100 * 100 {
+            Some("most commands use one slot, which one core executes")
+        } else {
+            Some("too many commands or pipelines would cross groups")
         }
     }
 
@@ -187,18 +194,6 @@ impl LoadForecast {
             ("loading", self.loading_percent),
             ("throughput", self.throughput_percent),
         ]
-    }
-}
-
-impl fmt::Display for LoadForecast {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = self.reason_not_to_spread().unwrap_or("spreading pays if this load lasts");
-        // A nearly idle core's measurements are mostly noise.
-        if self.busy_percent < CPU_SATURATED_PERCENT {
-            return write!(f, "{verdict} ({}: busy {}%)", self.node, self.busy_percent);
-        }
-        let figures = self.named_percentages().map(|(name, percent)| format!("{name} {percent}%"));
-        write!(f, "{verdict} ({}: {})", self.node, figures.join(", "))
     }
 }
 
@@ -256,11 +251,23 @@ pub(crate) mod tests {
 
     /// Applies `change` to the load reports of three CPU-bound nodes. Returns whether the forecast favours more groups.
     fn should_spread(smp: u32, change: fn(&mut NodeLoad)) -> bool {
+        forecast(smp, change).is_some_and(|it| it.reason_not_to_spread().is_none())
+    }
+
+    fn forecast(smp: u32, change: fn(&mut NodeLoad)) -> Option<LoadForecast> {
         let mut loads: BTreeMap<_, _> =
             (1..=3_u32).map(|id| (NodeId(id.into()), load_with_saturated_core(id, smp))).collect();
         loads.values_mut().for_each(change);
         LoadForecast::from_loads(gathered_master(3, smp).map(), &loads)
-            .is_some_and(|it| it.reason_not_to_spread().is_none())
+    }
+
+    #[test]
+    fn the_reason_names_what_limits_the_gain() {
+        let reason = |smp, change| forecast(smp, change).unwrap().reason_not_to_spread().unwrap();
+        assert!(reason(1, |_| {}).contains("other cores"));
+        assert!(reason(8, |it| it.spare_cpu = 0).contains("idle CPU"));
+        assert!(reason(8, |it| it.cores[1].repeats = 300).contains("one slot"));
+        assert!(reason(8, |it| it.cores[1].multi_slot = 3_000).contains("cross groups"));
     }
 
     #[test]

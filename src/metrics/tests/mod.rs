@@ -19,7 +19,7 @@ use crate::{
 
 const START_UNIX_SECS: u64 = 1_800_000_000;
 
-fn test_map(nodes: u64, groups: u32) -> Arc<ShardMap> {
+pub(crate) fn test_map(nodes: u64, groups: u32) -> Arc<ShardMap> {
     let info = |id| NodeInfo {
         id: NodeId(id),
         client_address: format!("n{id}:1"),

@@ -70,7 +70,7 @@ impl ShardMasterService {
         let step = planner.next_layout(now, master, is_settled);
         let forecast = planner.load_forecast()?;
         if step.is_some_and(|layout| self.maybe_change_layout(host, now, i, layout)) {
-            tracing::info!(%forecast, "the slots are spread over more groups");
+            tracing::info!(?forecast, "the slots are spread over more groups");
         }
         Some(forecast)
     }

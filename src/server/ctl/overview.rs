@@ -10,7 +10,7 @@ use serde_json::Value;
 use sunstar_base::{GroupId, NodeId};
 use sunstar_cli::table::render;
 use sunstar_placement::META;
-use sunstar_remote::status::NodeStatus;
+use sunstar_remote::status::{NodeStatus, describe_core_use};
 
 use super::views::header_row;
 
@@ -20,6 +20,8 @@ pub(super) struct ClusterOverview {
     pub(super) seen_by: NodeId,
     pub(super) nodes: Vec<NodeOverview>,
     groups: Vec<GroupOverview>,
+    #[serde(skip)]
+    pub(super) core_use: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -87,7 +89,8 @@ impl ClusterOverview {
             })
         };
         let groups = items(&overview["groups"]).filter_map(group).collect();
-        Self { seen_by: node_id(&overview["node"]).unwrap_or_default(), nodes, groups }
+        let seen_by = node_id(&overview["node"]).unwrap_or_default();
+        Self { seen_by, nodes, groups, core_use: describe_core_use(overview) }
     }
 
     /// Builds the row of a node that was not asked, or did not answer.

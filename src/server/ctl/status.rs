@@ -114,7 +114,12 @@ fn render_tables(
         if lanes.len() > 1 { format!("{LANES_NOTE}\n{}", render(&lanes)) } else { String::new() };
     let keys = key_placement_note(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()))
         .unwrap_or_default();
-    format!("{}{refused}{keys}\n{all_groups}{}{lanes}{errors}", render(&nodes), render(&groups))
+    let cores = cluster.map_or("", |it| &it.core_use);
+    format!(
+        "{}{refused}{keys}{cores}\n{all_groups}{}{lanes}{errors}",
+        render(&nodes),
+        render(&groups)
+    )
 }
 
 /// Adds the nodes that `rows` lacks. Returns a note on where their figures come from, if there are any.

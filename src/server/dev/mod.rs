@@ -91,11 +91,14 @@ fn run_cluster(
     if options.duration_s > 0 {
         let targets: Vec<_> = nodes.iter().map(|node| node.setup.client_address.clone()).collect();
         code = benchmark::run_benchmark(targets.clone(), options, interrupt)?;
+        print_core_use(nodes);
         let is_discarded = folder.is_temporary()
             && (options.once || interrupt.wait(benchmark::SIGNAL_POLL_TIMEOUT));
         if !is_discarded && let Err(cause) = benchmark::delete_keys(&targets, interrupt) {
             errln!("Some of the load's keys (load-*) were not deleted: {cause}");
         }
+    } else {
+        print_core_use(nodes);
     }
     if !options.once {
         print_suggestions(nodes);
@@ -155,6 +158,12 @@ fn print_addresses(nodes: &[Node], folder: &ClusterDir) {
         .is_ok_and(|it| it.cores_on_epoll() > 0)
     {
         errln!("They run on epoll, not io_uring; their logs say why.");
+    }
+}
+
+fn print_core_use(nodes: &[Node]) {
+    if let Ok(overview) = status::fetch_overview(&nodes[0].setup.admin_address) {
+        errln!("\n{}", status::describe_core_use(&overview).trim_end());
     }
 }
 
