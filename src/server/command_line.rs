@@ -87,8 +87,7 @@ fn with_subcommand_suggestion(mut error: clap::Error) -> clap::Error {
 }
 
 pub(crate) fn command() -> Command {
-    let about =
-        "A linearizable, durable, sharded key-value server: thread-per-core, io_uring, Raft";
+    let about = "A linearizable, durable, sharded key-value server that speaks Redis' protocol";
     let config_help = "Read settings from this TOML file; may also follow the command";
     command_with_subcommands("sunstar", about)
         .version(VERSION.as_str())

@@ -297,7 +297,8 @@ pub static SETTINGS: &[Setting] = &[
         .with_default("true")
         .help(
             "Keep the keys of a new cluster that forwards Redis commands in as few groups as \
-             possible, and spread them when that pays. With --groups the default is false",
+             possible, and spread them when that pays. Add groups for new cores. With --groups the \
+             default is false",
         ),
     setting("cluster.replicas", "replicas", "COUNT")
         .field(&SettingField(Optional(REPLICA_COUNT), |it| &mut it.node.policy_overrides.replicas))
@@ -342,15 +343,15 @@ pub static SETTINGS: &[Setting] = &[
     setting("reactor.smp", "smp", "CORES")
         .field(&SettingField(OrDefault(IntRange(1, CORES_MAX as u64)), |it| &mut it.node.smp))
         .help(
-            "Number of cores, each a thread with its own groups, log and keys. Restarting with \
-             another number redistributes the groups. Default: all CPUs of the cpuset, limited by \
-             the cgroup's CPU quota",
+            "Number of cores, each a thread with its own groups, log and keys. It may change at a \
+             restart. Default: all CPUs of the cpuset, limited by the cgroup's CPU quota",
         ),
     setting("reactor.cpuset", "cpuset", "CPUS")
         .field(&SettingField(OrDefault(CPU_LIST), |it| &mut it.node.cpuset))
         .help(
-            "CPUs to use, such as 0-3,8: one for each core, or with --overprovisioned all of them \
-             for all threads. No thread runs elsewhere. Default: all that this process may run on",
+            "CPUs to use, such as 0-3,8: the best free one for each core, or with \
+             --overprovisioned all for all threads. No thread runs elsewhere. Default: all that this \
+             process may run on",
         ),
     setting("reactor.memory", "memory", "SIZE")
         .field(&SettingField(OrDefault(MEMORY_SIZE), |it| &mut it.node.memory_bytes))
