@@ -69,8 +69,8 @@ impl Membership {
             check_replicas(settings, first.shard_map.nodes.len(), layers)?;
             let with_zones = settings.node.auto_placement && !settings.node.zone.is_empty();
             // An explicit `--groups` turns automatic placement off by default, so that all requested groups are used.
-            settings.node.auto_placement &=
-                first.is_group_count_derived || layers.is_explicitly_set("cluster.auto_placement");
+            settings.node.auto_placement &= !layers.is_explicitly_set("cluster.groups")
+                || layers.is_explicitly_set("cluster.auto_placement");
             settings.node.auto_balance = settings.node.auto_placement || with_zones;
             settings.group_count = Some(first.group_count);
             return Ok(Self::Initial(Box::new(first)));

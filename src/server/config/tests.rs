@@ -42,6 +42,16 @@ fn default_is_a_single_node_on_all_cpus() {
 }
 
 #[test]
+fn a_restart_keeps_automatic_placement() {
+    let is_automatic = |flags| {
+        let mut layers = layers_from_flags(flags);
+        layers.add_stored_group_count(Path::new("data"), 3);
+        Config::from_layers(&layers, &test_machine()).expect("valid").settings.node.auto_placement
+    };
+    assert!(is_automatic(&[]) && !is_automatic(&[("cluster.groups", "3")]));
+}
+
+#[test]
 fn cpu_quota_limits_cores_and_implies_overprovisioned() {
     let machine = MachineResources { cpu_quota: Some(2), ..test_machine() };
     let read = |flags: &[(&str, &str)]| {
