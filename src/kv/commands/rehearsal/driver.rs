@@ -34,9 +34,9 @@ const LOCK_FREE_ATTEMPTS: u32 = 2;
 /// attempt keeps the locks of earlier ones.
 const ATTEMPTS_MAX: u32 = 16;
 
-/// The instructions of a batch of calls that runs under locks, some 30 ms. Writers of its keys wait meanwhile, so a heavier
-/// batch fails, and the gateway sends its calls in smaller ones.
-const LOCKED_BATCH_WORK_MAX: u64 = 16 * Limits::STANDARD.time_slice_work;
+/// The instructions of a batch of calls after a conflict, some 30 ms. It will soon run under locks, for which writers wait. So a
+/// heavier batch fails, and the gateway sends its calls in smaller ones.
+const CONTENDED_BATCH_WORK_MAX: u64 = 16 * Limits::STANDARD.time_slice_work;
 
 /// A script is charged at most this much time per round trip. Any excess was spent waiting for a lock or a group.
 const CHARGED_ROUND_TRIP_TIME_MAX: Micros = Micros::from_millis(50);
@@ -178,7 +178,7 @@ fn retry_loop(call: &[u8], config: &RehearsalConfig, link: &GatewayLink) {
             return;
         }
         let run = RehearsalRun::new(Participants::new(link.clone(), config.clone(), number));
-        let (state, reply) = script.run_one_attempt(run);
+        let (state, reply) = script.run_one_attempt(run, number);
         if config.slot_ranges.is_none() {
             script.known_keys.extend(state.run.used_keys().cloned());
         }
@@ -235,7 +235,11 @@ fn validate_and_commit(
 
 impl RunInput<'_> {
     /// Runs the script or transaction once, on copies of its keys. Returns `Err` only if it exceeds a resource limit.
-    fn run_one_attempt(&self, mut run: RehearsalRun) -> (RehearsalState, Outcome<Vec<u8>>) {
+    fn run_one_attempt(
+        &self,
+        mut run: RehearsalRun,
+        number: u32,
+    ) -> (RehearsalState, Outcome<Vec<u8>>) {
         meter::begin_call(u64::MAX);
         let fetched = self.fetch_known_keys(&mut run);
         let (mut copies, free_bytes) =
@@ -243,8 +247,9 @@ impl RunInput<'_> {
         copies.assumed_data_size_and_growth.0 = free_bytes as u64;
         let mut limits = run.groups.strictest_call_limits;
         let link = &run.groups.link;
-        if link.0.borrow().has_multiple_clients && link.resume_context().txn_holds_locks {
-            limits.work_max = limits.work_max.min(LOCKED_BATCH_WORK_MAX);
+        let is_contended = number > 0 || link.resume_context().txn_holds_locks;
+        if is_contended && link.0.borrow().has_multiple_clients {
+            limits.work_max = limits.work_max.min(CONTENDED_BATCH_WORK_MAX);
         }
         let mut space = new_scratch_keyspace(&mut copies, dispatch, free_bytes);
         (space.limits, space.script_sources) = (&limits, self.script_sources.clone());
