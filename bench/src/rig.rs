@@ -163,7 +163,9 @@ impl Rig {
         match load.client {
             Client::Benchmark => {
                 let keys_each = load.command.matches("__rand_int__").count().max(1) as u64;
-                self.repeat(address, &load.command, self.keys(load) / keys_each, load.value_size)
+                // `valkey-benchmark` 9.1 hangs on a long pipeline of a sequence that ends with `WAITAOF`.
+                let first = load.command.split(" ; ").next().unwrap_or_default();
+                self.repeat(address, first, self.keys(load) / keys_each, load.value_size)
             }
             Client::BullMq => self.drive(address, load, &[]).map(|_| ()),
         }
