@@ -14,9 +14,8 @@ pub(super) fn measure(rig: &Rig) -> Result<Findings, BenchError> {
     let (mut rows, mut headlines) = (Vec::new(), Vec::new());
     for (name, groups) in [("One group", None), ("Four groups", NonZeroUsize::new(4))] {
         let work = Work { groups, ..Work::default() };
-        // A row's noise averages out over the hundreds of rows.
         let Summary { rows: count, geometric_mean, above_2, worst, .. } =
-            wide::measure(&work, programs, NonZeroUsize::MIN, &rig.interrupt, |_| ())?;
+            wide::measure(&work, programs, rig.options.rounds, &rig.interrupt, |_| ())?;
         let worst = worst.first().map(|it| format!("`{}`: {}", it.row, figure(it.ratio)));
         let (mean, worst) = (figure(geometric_mean), worst.unwrap_or_default());
         if groups.is_none() {
