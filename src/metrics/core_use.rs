@@ -1,16 +1,33 @@
 //! Says in words which cores execute commands, how busy each is, and what would put more of them to work.
 
-use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
 use sunstar_base::NodeId;
+use sunstar_base::collections::ColdSort;
 use sunstar_placement::{GroupInfo, ShardMap};
 
 use crate::digest::CoreLoad;
+use crate::problem::LISTED_ITEMS_MAX;
+
+/// Returns a sentence for each node, or for the busiest of many, and then their remedies.
+pub(crate) fn describe_core_use(
+    map: &ShardMap,
+    mut nodes: Vec<(NodeId, &[CoreLoad])>,
+) -> Vec<String> {
+    nodes.cold_sort_by_key(|(_, cores)| Reverse(cores.iter().map(|it| it.busy_percent).max()));
+    nodes.truncate(LISTED_ITEMS_MAX);
+    nodes.cold_sort_by_key(|it| it.0);
+    let owners: Vec<_> = map.owning_groups().into_iter().filter_map(|it| map.group(it)).collect();
+    let uses =
+        nodes.into_iter().filter_map(|(node, cores)| CoreUse::new(map, &owners, node, cores));
+    let (mut lines, remedies): (Vec<_>, BTreeSet<_>) = uses.map(|it| (it.text, it.remedy)).unzip();
+    lines.extend(remedies.into_iter().map(str::to_owned));
+    lines
+}
 
 /// The use of one node's cores.
-#[derive(Debug, Serialize)]
-pub(crate) struct CoreUse {
-    /// Whether each core runs a group that owns slots. The others serve only connections.
-    executes: Vec<bool>,
+struct CoreUse {
     text: String,
     /// What would make more cores execute commands.
     remedy: &'static str,
@@ -18,7 +35,7 @@ pub(crate) struct CoreUse {
 
 impl CoreUse {
     /// Returns `None` if the node has reported no core.
-    pub(crate) fn new(
+    fn new(
         map: &ShardMap,
         owners: &[&GroupInfo],
         node: NodeId,
@@ -51,7 +68,7 @@ impl CoreUse {
         } else {
             "More cores work once the keys are spread: `sunstar ctl spread` does that now."
         };
-        Some(Self { executes, text, remedy })
+        Some(Self { text, remedy })
     }
 }
 
@@ -82,7 +99,6 @@ mod tests {
             CoreUse::new(&map, &owners, NodeId(1), &cores).unwrap()
         };
         let gathered = describe(3, 1);
-        assert_eq!(gathered.executes, [false, true, false]);
         assert!(gathered.text.contains("1 of 3 cores (97% busy)"), "{}", gathered.text);
         assert!(gathered.text.ends_with("the rest (3% 2% busy)."), "{}", gathered.text);
         assert!(gathered.remedy.contains("ctl spread"));

@@ -10,7 +10,7 @@ use sunstar_base::{ClusterId, GroupId, NodeId, WallTime};
 use sunstar_placement::{GroupInfo, NodeInfo, PlanStatus, ShardMap, SlotRange};
 
 use crate::causes;
-use crate::core_use::CoreUse;
+use crate::core_use::describe_core_use;
 use crate::digest::{
     HealthDigest, HealthEvent, HistoryPoint, LeaderReport, NodeStats, SUMMED_HISTORY_FIELD_COUNT,
 };
@@ -63,6 +63,8 @@ pub struct Overview {
     nodes: Vec<NodeRow>,
     groups: Vec<GroupRow>,
     keys: KeyPlacementReport,
+    /// Sentences on what the nodes' cores do.
+    core_use: Vec<String>,
     /// The status of automatic repair, balancing and backups; `None` before cluster version 5.
     supervision: Option<SupervisionReport>,
     slots: Vec<SlotRange>,
@@ -85,7 +87,6 @@ struct NodeRow {
     away: bool,
     replaced: bool,
     load: Option<NodeStats>,
-    core_use: Option<CoreUse>,
     rates: Option<HistoryPoint>,
 }
 
@@ -113,9 +114,8 @@ impl ClusterHealth {
         let (mut problems, abridged) = self.problems(&parts);
         let down: Vec<_> = parts.iter().filter(|(_, it)| !it.is_up).map(|(&id, _)| id).collect();
         let status = self.shard_master_status.as_deref();
-        let owners = self.map.owning_groups().into_iter().filter_map(|it| self.map.group(it));
-        let owners: Vec<_> = owners.collect();
-        let node_row = |it: &NodeInfo| self.node_row(it, &owners, parts.get(&it.id));
+        let cores =
+            parts.iter().filter_map(|(&id, it)| Some((id, &it.digest_if_up()?.load.cores[..])));
         Overview {
             node: self.node,
             cluster: format!("{:016x}", self.cluster_id.0),
@@ -129,9 +129,10 @@ impl ClusterHealth {
             causes: causes::group_by_cause(&mut problems),
             problems,
             abridged,
-            nodes: self.map.nodes.iter().map(node_row).collect(),
+            nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
             groups: self.group_rows(&parts),
             keys: KeyPlacementReport::new(&self.map, self.own_health_digest.forecast, status),
+            core_use: describe_core_use(&self.map, cores.collect()),
             supervision: status.map(|it| {
                 let exposures = it.policy.zone_loss_impacts(&self.map, &down);
                 SupervisionReport::new(it, &exposures, self.wall_time)
@@ -218,12 +219,7 @@ impl ClusterHealth {
         UnservedSlots::find(&self.map, &reports)
     }
 
-    fn node_row(
-        &self,
-        info: &NodeInfo,
-        owners: &[&GroupInfo],
-        summary: Option<&NodeHealth>,
-    ) -> NodeRow {
+    fn node_row(&self, info: &NodeInfo, summary: Option<&NodeHealth>) -> NodeRow {
         let digest = summary.and_then(NodeHealth::digest_if_up);
         let policy = self.shard_master_status.as_ref().map(|it| &it.policy);
         NodeRow {
@@ -235,8 +231,6 @@ impl ClusterHealth {
             away: policy.is_some_and(|it| it.away.contains(&info.id)),
             replaced: policy.is_some_and(|it| it.lost.contains(&info.id)),
             load: digest.map(|it| it.load.clone()),
-            core_use: digest
-                .and_then(|it| CoreUse::new(&self.map, owners, info.id, &it.load.cores)),
             rates: digest.and_then(|it| it.history.last()).map(|&(_, rates)| rates),
         }
     }

@@ -92,7 +92,7 @@ function show(answer) {
   fill("charts", CHARTS.map(chart));
   fill("nodes", [...nodes].sort((a, b) => a.up - b.up).map(nodeRow));
   fill("events", events.map(eventRow));
-  showCoreUse();
+  fill("core-use", overview.core_use.map((line) => html("div", {}, ...withCode(line))));
   showSupervision();
   showCrossGroup();
   showSlots();
@@ -184,12 +184,6 @@ function polyline(values, scale) {
   return values.map((value, x) => (value === null ? "" : step(value, x))).join("");
 }
 
-function showCoreUse() {
-  const uses = overview.nodes.map((it) => it.core_use).filter(Boolean);
-  const lines = [...uses.map((it) => it.text), ...new Set(uses.map((it) => it.remedy))];
-  fill("core-use", lines.map((line) => html("div", {}, ...withCode(line))));
-}
-
 function nodeRow(node) {
   const [colour, state] = stateOf(node);
   const figures = node.load ? loadCells(node) : [html("td", { class: "muted", colspan: 8 }, "no figures")];
@@ -205,11 +199,11 @@ function stateOf({ up, draining, away, replaced, load }) {
   return draining ? ["notice", "draining"] : ["healthy", "up"];
 }
 
-function loadCells({ load: { cores, volume, uptime_s, version, redis_listeners }, core_use, rates }) {
+function loadCells({ load: { cores, volume, uptime_s, version, redis_listeners }, rates }) {
   const sum = (field) => cores.reduce((total, core) => total + core[field], 0);
   const box = (core, index) => {
     const title = `core ${index}: leads ${core.leads} of ${core.replicas}, ${bytes(core.state_bytes)} of ${bytes(core.memory_max)}`;
-    return html("span", { title, class: core_use?.executes[index] ? "executes" : "", style: `--busy: ${core.busy_percent}%` }, `${core.busy_percent}%`);
+    return html("span", { title, style: `--busy: ${core.busy_percent}%` }, `${core.busy_percent}%`);
   };
   return [
     html("td", {}, html("div", { class: "cores" }, ...cores.map(box))),

@@ -1,6 +1,6 @@
 //! Fetches a node's `/status`, and reads the fields that commands display or wait on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
@@ -74,12 +74,10 @@ pub fn fetch_overview(address: &str) -> Result<Value, AdminError> {
     parse_json_response(address, http::get(address, "/overview", REQUEST_TIMEOUT))
 }
 
-/// Returns a line for each node of `overview` on what its cores do, and then what would put more of them to work.
+/// Returns the lines of `overview` on what the nodes' cores do.
 pub fn describe_core_use(overview: &Value) -> String {
-    let nodes = overview["nodes"].as_array().into_iter().flatten();
-    let lines = |field| nodes.clone().filter_map(move |it| it["core_use"][field].as_str());
-    let remedies: BTreeSet<_> = lines("remedy").collect();
-    lines("text").chain(remedies).flat_map(|line| [line, "\n"]).collect()
+    let lines = overview["core_use"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    lines.flat_map(|line| [line, "\n"]).collect()
 }
 
 /// Returns a message that lists each cluster's nodes, or `None` if all nodes are in one cluster.
