@@ -83,6 +83,7 @@ struct NodeRow {
     /// Whether the node is up; `None` if the reporting node was removed and cannot know.
     up: Option<bool>,
     draining: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
     zone: Option<String>,
     away: bool,
     replaced: bool,
