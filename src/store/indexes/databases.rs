@@ -50,6 +50,11 @@ impl DatabaseMap {
     pub fn stored_number(self, database: u8) -> u8 {
         self.0[usize::from(database)]
     }
+
+    /// The inverse of [`Self::stored_number`].
+    pub(crate) fn visible_number(self, stored: u8) -> u8 {
+        (0..DATABASES).find(|&it| self.stored_number(it) == stored).expect("it is a permutation")
+    }
 }
 
 impl DatabaseStats {

@@ -16,6 +16,7 @@ use crate::allocation::MemoryCost;
 use crate::collection::{Collection, Kind, ValueFormat};
 use crate::effects::{DEL_EVENT, EventType, KeyChange};
 use crate::encoding::content_hash::{of_value_range, of_value_suffix};
+use crate::indexes::DATABASE_MAP_RECORD;
 use crate::string::{LongString, StrRef};
 use crate::table::{Deadlines, Entry, KeyMeta, Location, Name, entry_cost, v3_entry_bytes};
 
@@ -466,7 +467,7 @@ impl KeyCursor<'_> {
         self.update_memory_breakdown((cost.bytes, deadlines.expiry), (0, 0));
         self.tables.v3_memory_bytes -= v3_memory_bytes;
         self.tables.update_content_hash(hash, 0);
-        self.tables.reindex(self.slot, self.name, [Some(deadlines), None]);
+        self.reindex([Some(deadlines), None]);
         self.tables.index_ttl(self.slot, self.name.is_internal, [deadlines, Deadlines::default()]);
     }
 
@@ -543,8 +544,16 @@ impl KeyCursor<'_> {
         self.update_memory_breakdown((old_bytes, old.expiry), (new_bytes, new.expiry));
         self.tables.v3_memory_bytes += cost.v3_memory_bytes - old_cost.v3_memory_bytes;
         self.tables.update_content_hash(old_hash, hash);
-        self.tables.reindex(self.slot, self.name, [Some(old), Some(new)]);
+        self.reindex([Some(old), Some(new)]);
         self.tables.index_ttl(self.slot, self.name.is_internal, [old, new]);
+    }
+
+    #[inline]
+    fn reindex(&mut self, change: [Option<Deadlines>; 2]) {
+        self.tables.reindex(self.slot, self.name, change);
+        if self.name.is_internal && self.name == DATABASE_MAP_RECORD {
+            self.tables.follow_database_map(self.slot);
+        }
     }
 
     /// Updates the memory totals of internal records and expiring keys. `old` and `new` are the entry's size and expiry.
@@ -595,7 +604,7 @@ impl KeyCursor<'_> {
         self.update_memory_breakdown((0, 0), (cost.bytes, deadlines.expiry));
         self.tables.v3_memory_bytes += v3_memory_bytes;
         self.tables.update_content_hash(0, hash);
-        self.tables.reindex(self.slot, self.name, [None, Some(deadlines)]);
+        self.reindex([None, Some(deadlines)]);
         self.tables.index_ttl(self.slot, self.name.is_internal, [Deadlines::default(), deadlines]);
     }
 }

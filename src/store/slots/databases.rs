@@ -3,6 +3,7 @@
 use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 
+use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
 use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap, DatabaseSize};
 use crate::table::{Entry, Location, Name};
@@ -10,6 +11,30 @@ use crate::table::{Entry, Location, Name};
 impl SlotTables {
     /// Returns the slot's mapping from client-visible to stored database numbers.
     pub fn database_map(&self, slot: Slot) -> DatabaseMap {
+        let page = self.page(slot.position() / PAGE_SLOTS);
+        page.map_or(DatabaseMap::IDENTITY, |it| it.database_map(slot.position() % PAGE_SLOTS))
+    }
+
+    /// Moves a slot's keys between its page's counts, if its `SWAPDB` mapping has changed.
+    pub(super) fn follow_database_map(&mut self, slot: Slot) {
+        if self.recorded_database_map(slot) != self.database_map(slot) {
+            self.adjust_page_counts(slot, u64::strict_sub);
+            self.copy_database_map(slot);
+            self.adjust_page_counts(slot, u64::strict_add);
+        }
+    }
+
+    /// Updates the page's copy of a slot's mapping. The slot's keys must not be in the page's counts.
+    pub(super) fn copy_database_map(&mut self, slot: Slot) {
+        let map = self.recorded_database_map(slot);
+        if map != self.database_map(slot) {
+            let maps = &mut self.page_mut(slot).database_maps;
+            maps.get_or_insert_with(|| Box::new([DatabaseMap::IDENTITY; _]))
+                [slot.position() % PAGE_SLOTS] = map;
+        }
+    }
+
+    fn recorded_database_map(&self, slot: Slot) -> DatabaseMap {
         let table = self.table(slot).filter(|_| self.database_stats.swapdb_slot_count > 0);
         table.map_or(DatabaseMap::IDENTITY, DatabaseMap::from_table)
     }
@@ -50,17 +75,18 @@ impl SlotTables {
 
     /// Returns the number of keys of `database` in `slot`, including expired keys that are not yet removed.
     pub fn key_count_in(&self, slot: Slot, database: u8) -> u64 {
-        self.stored_key_count(slot, self.database_map(slot).stored_number(database))
+        self.stored_key_counts(slot)[usize::from(self.database_map(slot).stored_number(database))]
     }
 
-    /// Returns the number of keys that `slot` stores under a database number, whatever `SWAPDB` has made of it.
-    pub(super) fn stored_key_count(&self, slot: Slot, stored: u8) -> u64 {
-        let Some(table) = self.table(slot) else { return 0 };
-        let sizes = self.database_stats.sizes_by_slot.get(&slot).map_or(&[][..], |sizes| sizes);
-        match usize::from(stored) {
-            0 => table.len() as u64 - u64::from(table.totals().internal_count) - sum_sizes(sizes).0,
-            stored => sizes.get(stored).map_or(0, |size| size.0),
-        }
+    /// Returns the number of keys that `slot` stores under each database number, whatever `SWAPDB` has made of it.
+    #[inline]
+    pub(super) fn stored_key_counts(&self, slot: Slot) -> [u64; DATABASES as usize] {
+        let Some(table) = self.table(slot) else { return [0; _] };
+        let sizes = self.database_stats.sizes_by_slot.get(&slot);
+        let mut counts = sizes.map_or([0; _], |sizes| sizes.map(|size| size.0));
+        let others: u64 = counts.iter().sum();
+        counts[0] = table.len() as u64 - u64::from(table.totals().internal_count) - others;
+        counts
     }
 
     /// Adds the key counts of all databases except 0 to `totals`. Visits every slot if those databases are in use.

@@ -6,6 +6,7 @@ use sunstar_base::SLOT_COUNT;
 use sunstar_base::limits::DATABASES;
 
 use crate::collection::ValueDiffCursor;
+use crate::indexes::DatabaseMap;
 use crate::table::{Entry, Table};
 
 /// The number of slots per page.
@@ -25,8 +26,10 @@ pub struct SlotPage {
     pub(super) last_key_removal_versions: [u64; PAGE_SLOTS],
     /// The wrapping sum of `last_key_removal_versions`.
     pub(super) removal_version_sum: u64,
-    /// The number of keys in `tables`, by stored database number.
+    /// The number of keys in `tables`, by the database number that clients see.
     pub(super) key_counts: [u64; DATABASES as usize],
+    /// A copy of each slot's `SWAPDB` mapping, once one has any. `key_counts` follows it.
+    pub(super) database_maps: Option<Box<[DatabaseMap; PAGE_SLOTS]>>,
 }
 
 impl SlotPage {
@@ -35,7 +38,21 @@ impl SlotPage {
         last_key_removal_versions: [0; PAGE_SLOTS],
         removal_version_sum: 0,
         key_counts: [0; _],
+        database_maps: None,
     };
+
+    #[inline]
+    pub(super) fn database_map(&self, index: usize) -> DatabaseMap {
+        self.database_maps.as_ref().map_or(DatabaseMap::IDENTITY, |maps| maps[index])
+    }
+
+    /// Returns the count to which the keys belong that the `index`th slot stores under a database number.
+    #[inline]
+    pub(super) fn key_count_mut(&mut self, index: usize, stored: u8) -> &mut u64 {
+        let maps = self.database_maps.as_ref();
+        let database = maps.map_or(stored, |maps| maps[index].visible_number(stored));
+        &mut self.key_counts[usize::from(database)]
+    }
 
     /// Records that the log entry with `version` has removed a key of this page's `index`th slot.
     #[inline]

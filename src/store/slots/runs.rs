@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use sunstar_base::Slot;
-use sunstar_base::limits::DATABASES;
 
 use super::page::{PAGE_SLOTS, SlotPage};
 use super::tables::SlotTables;
@@ -26,23 +25,16 @@ impl SlotTables {
     /// Returns the number of keys of `database` in `run`, including expired keys that are not yet removed.
     pub fn key_count_in_run(&self, run: Range<u16>, database: u8) -> u64 {
         let counts = self.pieces(run).map(|piece| match piece {
-            Piece::Page(page, _) if self.database_stats.swapdb_slot_count == 0 => {
-                page.key_counts[usize::from(database)]
-            }
-            Piece::Page(_, run) | Piece::Slots(run) => {
-                slots(run).map(|slot| self.key_count_in(slot, database)).sum()
-            }
+            Piece::Page(page, _) => page.key_counts[usize::from(database)],
+            Piece::Slots(run) => slots(run).map(|slot| self.key_count_in(slot, database)).sum(),
         });
         counts.sum()
     }
 
     /// Returns the slots of `run` that have keys of `database`.
     pub fn slots_with_keys(&self, run: Range<u16>, database: u8) -> impl Iterator<Item = Slot> {
-        let is_swapped = self.database_stats.swapdb_slot_count > 0;
         let runs = self.pieces(run).filter_map(move |piece| match piece {
-            Piece::Page(page, _) if !is_swapped && page.key_counts[usize::from(database)] == 0 => {
-                None
-            }
+            Piece::Page(page, _) if page.key_counts[usize::from(database)] == 0 => None,
             Piece::Page(_, run) | Piece::Slots(run) => Some(run),
         });
         runs.flat_map(slots).filter(move |&slot| self.key_count_in(slot, database) > 0)
@@ -78,10 +70,8 @@ impl SlotTables {
 
     /// Adds a whole slot's keys to its page's counts, or takes them away, as `adjust` does.
     pub(super) fn adjust_page_counts(&mut self, slot: Slot, adjust: fn(u64, u64) -> u64) {
-        let has_others = self.database_stats.sizes_by_slot.contains_key(&slot);
-        for stored in 0..if has_others { DATABASES } else { 1 } {
-            let keys = self.stored_key_count(slot, stored);
-            let count = &mut self.page_mut(slot).key_counts[usize::from(stored)];
+        for (stored, keys) in (0..).zip(self.stored_key_counts(slot)).filter(|it| it.1 > 0) {
+            let count = self.page_mut(slot).key_count_mut(slot.position() % PAGE_SLOTS, stored);
             *count = adjust(*count, keys);
         }
     }

@@ -321,7 +321,8 @@ impl SlotTables {
         } else if let [old, new] = change.map(|it| u64::from(it.is_some()))
             && old != new
         {
-            let count = &mut self.page_mut(slot).key_counts[usize::from(name.database)];
+            let count =
+                self.page_mut(slot).key_count_mut(slot.position() % PAGE_SLOTS, name.database);
             *count = *count + new - old;
         }
     }
@@ -522,6 +523,7 @@ impl SlotTables {
         }
         self.adjust_page_counts(slot, u64::strict_sub);
         let table = self.optional_table_mut(slot).take().expect("looked at above");
+        self.copy_database_map(slot);
         let sums @ TableTotals {
             memory_bytes,
             content_hash,

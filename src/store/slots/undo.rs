@@ -130,6 +130,7 @@ impl SlotTables {
                 self.slot_locks.undo_clear(slot, &table);
                 self.feeds.undo_clear(slot, &table);
                 *self.optional_table_mut(slot) = Some(table);
+                self.copy_database_map(slot);
                 self.adjust_page_counts(slot, u64::strict_add);
             }
             UndoOp::Inserted => {
@@ -169,6 +170,7 @@ impl SlotTables {
         if table.len() == 0 {
             *self.optional_table_mut(slot) = None;
         }
+        self.follow_database_map(slot);
     }
 }
 

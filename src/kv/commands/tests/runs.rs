@@ -5,18 +5,25 @@ use super::*;
 #[test]
 fn the_counts_of_pages_follow_every_change_and_its_undoing() {
     let (mut host, mut random) = (TestHost::new(), fastrand::Rng::with_seed(1));
+    let mut model: [BTreeSet<usize>; 3] = Default::default();
     for step in 0..600 {
-        let (database, key) = (random.u8(..3), random.u32(..40));
-        let change = match random.u8(..40) {
-            0 => "redis.call('flushdb')".to_owned(),
-            1 => "redis.call('flushall')".to_owned(),
-            2 if step > 400 => "redis.call('swapdb', 0, 1)".to_owned(),
-            3..12 => format!("redis.call('del', 'k{key}')"),
-            _ => format!("redis.call('set', 'k{key}', 1)"),
+        let (database, key, before) = (random.u8(..3), random.usize(..40), model.clone());
+        let keys = &mut model[usize::from(database)];
+        let (change, ()) = match random.u8(..40) {
+            0 => ("'flushdb'".to_owned(), keys.clear()),
+            1 => ("'flushall'".to_owned(), model = Default::default()),
+            2..5 if step > 200 => {
+                (format!("'swapdb', {database}, {}", key % 3), model.swap(database.into(), key % 3))
+            }
+            5..14 => (format!("'del', 'k{key}'"), _ = keys.remove(&key)),
+            _ => (format!("'set', 'k{key}', 1"), _ = keys.insert(key)),
         };
         // A string beyond the limit undoes the whole script.
         let end = if random.u8(..4) == 0 { "redis.call('setrange', 'k', 2^30, 'x')" } else { "" };
-        let script = format!("redis.call('select', {database}) {change} {end}");
+        if !end.is_empty() {
+            model = before;
+        }
+        let script = format!("redis.call('select', {database}) redis.call({change}) {end}");
         host.apply(call_op(&call_of(["ACROSS", "RUN", "", "", "", &script, "0"])));
         let first = random.choice([0, 64, random.clone().u16(..SLOT_COUNT)]).unwrap();
         let (tables, run) =
@@ -28,6 +35,8 @@ fn the_counts_of_pages_follow_every_change_and_its_undoing() {
             tables.key_count_in_run(run.clone(), database),
             counts.iter().map(|it| it.1).sum()
         );
+        let count = model[usize::from(database)].len() as u64;
+        assert_eq!(tables.key_count_in_run(0..SLOT_COUNT, database), count, "step {step}");
         let nonempty = counts.iter().filter(|it| it.1 > 0).map(|it| it.0);
         assert!(tables.slots_with_keys(run.clone(), database).eq(nonempty), "step {step}");
         let versions = slots().map(|slot| tables.last_key_removal_version(slot));
