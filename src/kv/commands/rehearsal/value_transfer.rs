@@ -34,6 +34,8 @@ pub(super) struct EncodedValue {
     encoding: Vec<u8>,
     value: Vec<u8>,
     total_bytes: u64,
+    /// Whether the value was too large to be copied to the gateway. It is then not decoded there either.
+    is_remote: bool,
 }
 
 /// Encodes a value for storing at the key `target`. A large value is uploaded to that key's slot in pieces, so that the
@@ -44,8 +46,8 @@ pub(super) fn encode_for_destination(
     target: &[u8],
 ) -> Outcome<EncodedValue> {
     let (slot, mut at) = (run.groups.slot_of(target), Some(ValueDiffCursor::default()));
-    let (number, mut encoded) =
-        (run.groups.participant(slot).uploaded_value_count, EncodedValue::default());
+    let number = run.groups.participant(slot).uploaded_value_count;
+    let mut encoded = EncodedValue::default();
     loop {
         let is_first = encoded.encoding.is_empty();
         let (part, now_ms) = match source {
@@ -66,6 +68,7 @@ pub(super) fn encode_for_destination(
         sunstar_meter::charge_bytes(0, bytes.len());
         (encoded.source_time_and_expiry, encoded.total_bytes) =
             ([now_ms, expiry], encoded.total_bytes + bytes.len() as u64);
+        encoded.is_remote = matches!(source, ValueLocation::Remote(..));
         if is_first && is_last {
             return Ok(EncodedValue { encoding: vec![flags], value: bytes, ..encoded });
         }
@@ -91,7 +94,7 @@ pub(super) fn encode_for_destination(
 pub(super) fn store_value(
     run: &mut RehearsalRun,
     target: DatabaseKey<'_>,
-    EncodedValue { source_time_and_expiry, encoding, value, total_bytes }: EncodedValue,
+    EncodedValue { source_time_and_expiry, encoding, value, total_bytes, is_remote }: EncodedValue,
     args: Args<'_>,
 ) -> Outcome {
     if encoding == UPLOADED_VALUE_ENCODING {
@@ -99,7 +102,10 @@ pub(super) fn store_value(
         let key_loads = &mut run.groups.participant(slot).pending_key_loads;
         push_query(key_loads, &[QUERY_LOAD_UPLOADED_VALUE, &value]);
     }
-    if encoding == UPLOADED_VALUE_ENCODING || run.remote_key_bytes(target.key).is_some() {
+    if is_remote
+        || encoding == UPLOADED_VALUE_ENCODING
+        || run.remote_key_bytes(target.key).is_some()
+    {
         run.drop_local_key_copy(target.key, total_bytes);
     }
     let source_time_and_expiry = source_time_and_expiry.map(u64::to_le_bytes);
