@@ -49,6 +49,8 @@ pub(crate) use rules;
 rules! {
     Rules:
     TENTH {
+        /// Cores with ports of their own are listed as nodes of Redis Cluster. Older nodes would list other masters.
+        lists_core_ports,
         /// Whether a transaction aborts when one of its internal steps fails, instead of replying with that error.
         aborts_on_failed_steps,
         /// Whether a push only reserves its element for a blocked client, whose node must then take it.

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use sunstar_acl::{Acl, PeerSecrets};
 use sunstar_admin::OpenStoresFn;
-use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
+use sunstar_base::{ClusterId, ClusterVersion, CoreId, Micros, NodeId};
+use sunstar_peering::RespAddresses;
 use sunstar_peering::{FoundingConfig, PossibleLaneCounts};
 use sunstar_placement::{NodeInfo, PolicyOverrides, ShardMap};
 
@@ -146,6 +147,8 @@ pub struct RespConfig {
     pub listeners: Vec<RespAddress>,
     /// Whether `listeners` forward commands for other nodes' slots, instead of redirecting the client.
     pub forwards_commands: bool,
+    /// Whether `listeners` are those of core 0, and each further core listens at the next ports.
+    pub has_core_ports: bool,
     /// Extra listeners that always forward commands. They are advertised only in Sentinel replies.
     pub proxy_listeners: Vec<RespAddress>,
     /// How commands whose keys span several groups are handled.
@@ -192,16 +195,27 @@ impl RespConfig {
         self.all_listeners().any(|(_, forwards)| !forwards)
     }
 
-    /// The addresses to which other nodes redirect cluster clients, one for each listener,
-    /// separated by commas.
-    pub(super) fn advertised_addresses(&self) -> Option<String> {
-        comma_separated(self.listeners.iter())
+    /// Returns the addresses that other nodes give to cluster clients, and in Sentinel's replies.
+    pub(super) fn advertised_addresses(&self) -> RespAddresses {
+        let forwarding = self.all_listeners().filter(|(_, forwards)| *forwards);
+        RespAddresses {
+            cluster: comma_separated(self.listeners.iter()),
+            plain: comma_separated(forwarding.map(|(listener, _)| listener)),
+            has_core_ports: self.has_core_ports,
+        }
     }
 
-    /// Returns the comma-separated addresses for Sentinel replies: the listeners that forward instead of redirecting.
-    pub(super) fn sentinel_addresses(&self) -> Option<String> {
-        let forwarding = self.all_listeners().filter(|(_, forwards)| *forwards);
-        comma_separated(forwarding.map(|(listener, _)| listener))
+    /// Returns the core whose ports `core` listens at: its own, or those of core 0, which all then share.
+    pub(super) const fn port_core(&self, core: CoreId) -> CoreId {
+        if self.has_core_ports { core } else { CoreId(0) }
+    }
+
+    /// Returns the addresses of `listeners` on `core`.
+    pub(super) fn addresses_on_core(&self, core: CoreId) -> impl Iterator<Item = SocketAddr> {
+        self.listeners.iter().map(move |&RespAddress { mut addr, .. }| {
+            addr.set_port(addr.port() + self.port_core(core).0);
+            addr
+        })
     }
 }
 

@@ -51,7 +51,8 @@ pub use incarnations::{
 pub use lane_counts::PossibleLaneCounts;
 pub use machine::{PeerNodeStatus, Peering, Settings};
 pub use output::{
-    DialPurpose, InboundLink, Output, PeerCloseReason, PeerEvent, ReachedNode, RivalCluster,
+    DialPurpose, InboundLink, Output, PeerCloseReason, PeerEvent, ReachedNode, RespAddresses,
+    RivalCluster,
 };
 pub use proof::CallerExchange;
 pub use registry::{IncarnationFile, NoSpace};

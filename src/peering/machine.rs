@@ -35,7 +35,7 @@ use crate::clone_detector::CloneDetector;
 use crate::deadlines::HandshakeDeadlines;
 use crate::detector::FailureDetector;
 use crate::incarnations::PeerIncarnationTable;
-use crate::output::{DialPurpose, InboundLink, Output, PeerCloseReason};
+use crate::output::{DialPurpose, InboundLink, Output, PeerCloseReason, RespAddresses};
 use crate::registry::{IncarnationFile, IncarnationStore};
 
 /// The identity and settings of one core.
@@ -57,10 +57,8 @@ pub struct Settings {
     pub election_timeout: Micros,
     /// Where other nodes reach this one, if its settings overrule the map.
     pub peer_address: Option<String>,
-    /// Where Redis clients reach the node, separated by commas.
-    pub resp_addresses: Option<String>,
-    /// The comma-separated addresses of the Redis listeners that serve every key without redirects.
-    pub plain_resp_addresses: Option<String>,
+    /// Where Redis clients reach the node.
+    pub resp_addresses: RespAddresses,
     /// Encodes the map that is sent to a node with an older one, or in reply to a bootstrap inquiry.
     pub encode_map: fn(&ShardMap) -> Vec<u8>,
     /// Random bytes that nobody can guess, from which this core's challenges follow.
@@ -83,9 +81,7 @@ pub struct PeerNodeStatus {
     /// The node's number of cores.
     pub core_count: u16,
     /// The addresses at which Redis clients reach the node.
-    pub resp_addresses: Option<String>,
-    /// The addresses of the node's Redis listeners that serve every key without redirects.
-    pub plain_resp_addresses: Option<String>,
+    pub resp_addresses: RespAddresses,
     /// On core 0: the offset of the node's clock, once the node has replied to a ping.
     pub clock_offset: Option<ClockOffset>,
     /// On core 0: the round-trip time of the node's last ping.

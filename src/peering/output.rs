@@ -97,7 +97,7 @@ pub struct ReachedNode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerEvent {
     /// A node is up, and serves Redis clients at these addresses: those for cluster clients, and the plain ones.
-    Up(ReachedNode, [Option<String>; 2]),
+    Up(ReachedNode, RespAddresses),
     /// A node is down.
     Down(NodeId),
     /// The node is to be dialled at this address, or with `None` at the one in the map.
@@ -138,4 +138,15 @@ pub enum PeerCloseReason {
     Superseded,
     #[error("not used for a while")]
     IdleTimeout,
+}
+
+/// The addresses at which Redis clients reach a node: `host:port`, with commas between several.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RespAddresses {
+    /// Those to which cluster clients are sent.
+    pub cluster: Option<String>,
+    /// Those that serve every key without redirects.
+    pub plain: Option<String>,
+    /// Whether `cluster` has the ports of core 0, and each further core listens at the next ones.
+    pub has_core_ports: bool,
 }

@@ -66,11 +66,12 @@ fn test_view(leader: impl Fn(u32) -> Option<u64>) -> TopologyView {
     let node = |id: u64| {
         let resp_address = Some(format!("h{id}:637{id}"));
         let plain_address = resp_address.clone();
-        NodeView { plain_address, resp_address, is_up: true, up_changed_at: Time(0) }
+        NodeView { plain_address, resp_address, is_up: true, ..NodeView::default() }
     };
     TopologyView {
         cluster: ClusterId(7),
         node: NodeId(1),
+        port_core: sunstar_base::CoreId(0),
         leaders: (1..=3).filter_map(|id| Some((GroupId(id), NodeId(leader(id)?)))).collect(),
         map: Rc::new(map),
         nodes: (1..=3).map(|id| (NodeId(id), node(id))).collect(),
@@ -518,7 +519,8 @@ fn handshake_commands_are_answered() {
 fn node_names_differ_in_their_first_digits() {
     let view = test_view(|_| None);
     let numbers = (1..1_000).chain([12_345_678, 123_456_789, 1 << 31, u64::from(u32::MAX)]);
-    let names: Vec<String> = numbers.map(|number| view.redis_node_id(NodeId(number))).collect();
+    let names: Vec<String> =
+        numbers.map(|number| view.redis_node_id(NodeId(number).into())).collect();
     let first: BTreeSet<&str> = names.iter().map(|name| &name[..8]).collect();
     assert_eq!(first.len(), names.len());
     assert!(names.iter().all(|name| name.len() == 40), "{names:?}");

@@ -70,7 +70,7 @@ impl GatewayConfig {
             secure_random: |bytes| bytes.fill(0),
         };
         let (leaders, nodes, stats) = Default::default();
-        let view = TopologyView { cluster, node, map, leaders, nodes, stats };
+        let view = TopologyView { cluster, node, port_core: CoreId(0), map, leaders, nodes, stats };
         let mut gateway = Gateway::with_pool(settings, view, pool);
         gateway.enable_cross_group_txns();
         Transport::new(gateway)
@@ -233,8 +233,9 @@ impl SimulatedCore {
         let mut nodes = BTreeMap::from([(old.node, me)]);
         for (&id, peer) in peers {
             let (resp_address, is_up, up_changed_at) =
-                (peer.resp_addresses.clone(), peer.up, peer.came_up_at);
-            nodes.insert(id, NodeView { resp_address, plain_address: None, is_up, up_changed_at });
+                (peer.resp_addresses.cluster.clone(), peer.up, peer.came_up_at);
+            nodes
+                .insert(id, NodeView { resp_address, is_up, up_changed_at, ..NodeView::default() });
         }
         Some(TopologyView { map: map.clone(), leaders: leaders.collect(), nodes, ..*old })
     }

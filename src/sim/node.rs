@@ -473,7 +473,7 @@ impl Node {
 fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::Settings {
     let ReactorConfig { cluster, node, incarnation, core, core_count, election_timeout, .. } =
         *config;
-    let resp_addresses = Some(Port::Redis.address(machine.id));
+    let resp_address = Some(Port::Redis.address(machine.id));
     sunstar_peering::Settings {
         cluster,
         node,
@@ -482,8 +482,10 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
         core_count,
         election_timeout,
         peer_address: machine.new_addresses(&config.shard_map).map(|it| it.peer_address),
-        resp_addresses,
-        plain_resp_addresses: None,
+        resp_addresses: sunstar_peering::RespAddresses {
+            cluster: resp_address,
+            ..Default::default()
+        },
         founding_config: machine.identity.founding_settings,
         encode_map,
         nonce_seed: [0; 32],

@@ -119,6 +119,8 @@ pub struct PeerHelloReply {
     pub resp_address: Option<String>,
     /// The addresses of the sender's standalone-mode listeners, in the format of `resp_address`.
     pub plain_address: Option<String>,
+    /// Whether each core of the sender has ports of its own, which follow those of `resp_address`.
+    pub has_core_ports: bool,
     /// In a reply to a node that is looking for its cluster: whether the sender has seen it with a data directory.
     pub has_met: bool,
     /// Whether the sender's data directory was created after the cluster first started. Meant for a receiver that does
@@ -348,6 +350,7 @@ impl PeerHelloReply {
             plain_address: self.plain_address.as_deref().map(|text| body.create_string(text)),
             has_met: self.has_met,
             came_later: self.came_later,
+            has_core_ports: self.has_core_ports,
         };
         let root = schema::PeerHelloReply::create(body, &args);
         encoder.finish(FrameKind::PeerHelloReply, root, out);
@@ -370,6 +373,7 @@ impl PeerHelloReply {
             map: reply.map().map(|map| (reply.epoch(), map.bytes().to_vec())),
             resp_address: reply.resp_address().map(str::to_owned),
             plain_address: reply.plain_address().map(str::to_owned),
+            has_core_ports: reply.has_core_ports(),
             has_met: reply.has_met(),
             came_later: reply.came_later(),
         })

@@ -243,6 +243,7 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
         map: Some((7, b"map".to_vec())),
         resp_address: Some("host:6379".to_owned()),
         plain_address: Some("host:6380".to_owned()),
+        has_core_ports: false,
         has_met: true,
         came_later: true,
     };

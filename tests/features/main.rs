@@ -6,6 +6,7 @@ mod across;
 mod backup;
 mod collections;
 mod coordination;
+mod core_ports;
 mod cores;
 mod feeds;
 mod files;

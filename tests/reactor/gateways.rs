@@ -506,6 +506,7 @@ fn view(cluster: &Cluster) -> TopologyView {
     TopologyView {
         cluster: ClusterId(7),
         node: map.nodes[0].id,
+        port_core: CoreId(0),
         leaders: map.groups.iter().filter_map(|group| leader(group.id)).collect(),
         nodes: map.nodes.iter().map(|info| node(info.id)).collect(),
         map: std::rc::Rc::new(map),

@@ -92,6 +92,7 @@ impl Clients {
         let view = TopologyView {
             cluster: ClusterId(7),
             node: own,
+            port_core: sunstar::base::CoreId(0),
             leaders: leaders.into_iter().collect(),
             nodes: map.nodes.iter().map(|node| (node.id, up.clone())).collect(),
             map: Rc::new(map),

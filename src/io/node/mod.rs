@@ -118,7 +118,7 @@ fn serve<F: FnOnce()>(
     let clock = Clock::start();
     let ports = Ports {
         admin: listeners.admin.as_ref().map(TcpListener::try_clone).transpose()?,
-        resp: listeners.resp.iter().map(TcpListener::try_clone).collect::<io::Result<_>>()?,
+        resp: listeners.resp.iter().map(|it| it.0.try_clone()).collect::<io::Result<_>>()?,
         security: config.security.clone(),
     };
     let reporter = StartupReporter::spawn(config.node, config.smp, clock, ports)?;
@@ -159,7 +159,7 @@ fn serve<F: FnOnce()>(
             fetched_map: fetched_map.take(),
             users: users.clone(),
             skipped_commands: skipped.clone(),
-            listeners: listeners.for_next_core()?,
+            listeners: listeners.for_core(id)?,
             peer_incarnations: std::mem::take(&mut incarnations),
         };
         let thread = thread::Builder::new().name(format!("core-{}", id.0)).spawn(|| start.run());
@@ -229,7 +229,7 @@ fn log_startup(node: &StateSharedByCores, listeners: &Listeners) {
         epoch = node.config.shard_map.epoch,
         cores = node.config.smp,
         client = listeners.native_client.as_ref().map(address),
-        resp = listeners.resp.iter().map(address).collect::<Vec<_>>().join(","),
+        resp = listeners.resp.iter().map(|it| address(&it.0)).collect::<Vec<_>>().join(","),
         peer = listeners.peer.as_ref().map(address),
         admin = listeners.admin.as_ref().map_or_else(String::new, address),
         data_dir = %node.config.data_dir.display(),

@@ -10,6 +10,7 @@ use rustix::event::{EventfdFlags, Timespec, epoll, eventfd};
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
+use sunstar_base::CoreId;
 use sunstar_base::limits::CORES_MAX;
 use sunstar_wal::{BLOCK, SEGMENT_BYTES_MIN};
 
@@ -136,17 +137,25 @@ pub(super) fn check_system(config: &NodeConfig) -> Result<(), PreflightError> {
 /// Binds the listening sockets of a node, without `SO_REUSEPORT`, so that a second server fails.
 pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
     let listeners = config.resp.iter().flat_map(|resp| {
-        let plain = resp.proxy_listeners.iter().map(|listener| ("--resp-plain-addr", listener));
-        resp.listeners.iter().map(|listener| ("--resp-addr", listener)).chain(plain)
+        let cores = (0..if resp.has_core_ports { config.core_count() } else { 1 }).map(CoreId);
+        let of_core = move |core| {
+            let owner = resp.has_core_ports.then_some(core);
+            let flag =
+                if core == CoreId(0) { "--resp-addr" } else { "--resp-addr and --resp-core-ports" };
+            resp.addresses_on_core(core).map(move |address| (flag, address, owner))
+        };
+        let plain = resp.proxy_listeners.iter().map(|it| ("--resp-plain-addr", it.addr, None));
+        cores.flat_map(of_core).chain(plain)
     });
     let listen_for_clients = |flag, address| {
         listen(flag, address)
             .inspect(|it| _ = crate::system::socket_buffers::begin_with_small_input(it))
     };
-    let resp = listeners.map(|(flag, listener)| listen_for_clients(flag, listener.addr));
+    let resp =
+        listeners.map(|(flag, address, owner)| Ok((listen_for_clients(flag, address)?, owner)));
     Ok(Listeners {
         native_client: Some(listen_for_clients("--client-addr", config.client_addr)?),
-        resp: resp.collect::<Result<_, _>>()?,
+        resp: resp.collect::<Result<_, PreflightError>>()?,
         peer: Some(listen("--peer-addr", config.peer_addr)?),
         admin: config.admin_addr.map(|address| listen("--admin-addr", address)).transpose()?,
     })

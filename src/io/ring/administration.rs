@@ -240,7 +240,7 @@ impl CoreLoop {
             down_s: self.now.since(peer.down_since).0 / 1_000_000,
             losses: peer.down_count,
             knows: self.reactor.version_supported_by(node).map(|it| it.0),
-            serves_redis: peer.resp_addresses.is_some(),
+            serves_redis: peer.resp_addresses.cluster.is_some(),
         })
     }
 

@@ -45,7 +45,7 @@ impl CoreLoop {
             let _ = stream.shutdown(Shutdown::Write);
             false
         };
-        for (port, detached) in self.acceptor.accept(self.now, skipped_port, keep) {
+        for (port, detached, owner) in self.acceptor.accept(self.now, skipped_port, keep) {
             let config = &self.node.config;
             let core = match port {
                 PortKind::Admin => {
@@ -53,7 +53,7 @@ impl CoreLoop {
                     continue;
                 }
                 // Distribute connections only once all cores are loaded, because a loading core would not answer them.
-                PortKind::Resp if skipped_port.is_none() => {
+                PortKind::Resp if skipped_port.is_none() && owner.is_none() => {
                     let map = self.peering.map();
                     self.connection_balancer.next_core(map, config.node, config.core_count())
                 }

@@ -137,8 +137,7 @@ impl CoreLoop {
             core_count: config.core_count(),
             election_timeout: config.election_timeout,
             peer_address: config.advertised.as_ref().map(|it| it.peer_address.clone()),
-            resp_addresses: resp.and_then(RespConfig::advertised_addresses),
-            plain_resp_addresses: resp.and_then(RespConfig::sentinel_addresses),
+            resp_addresses: resp.map_or_default(RespConfig::advertised_addresses),
             encode_map,
             nonce_seed,
         };

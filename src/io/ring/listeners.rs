@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::event::{Timespec, epoll};
-use sunstar_base::{Micros, Time};
+use sunstar_base::{CoreId, Micros, Time};
 
 use super::socket::DetachedSocket;
 use crate::security::PortKind;
@@ -28,30 +28,34 @@ const WARNING_INTERVAL: Micros = Micros::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Listeners {
     pub(crate) native_client: Option<TcpListener>,
-    pub(crate) resp: Vec<TcpListener>,
+    /// Each with the core that has it to itself, if any.
+    pub(crate) resp: Vec<(TcpListener, Option<CoreId>)>,
     pub(crate) peer: Option<TcpListener>,
     pub(crate) admin: Option<TcpListener>,
 }
 
 impl Listeners {
     /// Returns the listeners for one core. Only the first call gets the peer and administration ports.
-    pub(crate) fn for_next_core(&mut self) -> io::Result<Self> {
+    pub(crate) fn for_core(&mut self, core: CoreId) -> io::Result<Self> {
+        let resp = self.resp.iter().filter(|(_, owner)| owner.is_none_or(|it| it == core));
         Ok(Self {
             native_client: self.native_client.as_ref().map(TcpListener::try_clone).transpose()?,
-            resp: self.resp.iter().map(TcpListener::try_clone).collect::<io::Result<_>>()?,
+            resp: resp
+                .map(|(it, owner)| Ok((it.try_clone()?, *owner)))
+                .collect::<io::Result<_>>()?,
             peer: self.peer.take(),
             admin: self.admin.take(),
         })
     }
 
-    fn all(&self) -> impl Iterator<Item = (PortKind, &TcpListener)> {
+    fn all(&self) -> impl Iterator<Item = (PortKind, &TcpListener, Option<CoreId>)> {
         let ports = [
-            (PortKind::Client, self.native_client.as_slice()),
-            (PortKind::Resp, self.resp.as_slice()),
-            (PortKind::Peer, self.peer.as_slice()),
-            (PortKind::Admin, self.admin.as_slice()),
+            (PortKind::Client, &self.native_client),
+            (PortKind::Peer, &self.peer),
+            (PortKind::Admin, &self.admin),
         ];
-        ports.into_iter().flat_map(|(port, listeners)| listeners.iter().map(move |it| (port, it)))
+        let others = ports.into_iter().filter_map(|(port, it)| Some((port, it.as_ref()?, None)));
+        self.resp.iter().map(|(it, owner)| (PortKind::Resp, it, *owner)).chain(others)
     }
 }
 
@@ -92,7 +96,7 @@ impl Acceptor {
         let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
         let add = |fd, tag| epoll::add(&epoll, fd, epoll::EventData::new_u64(tag), flags);
         add(bell.as_fd(), WAKEUP_TAG)?;
-        listeners.all().try_for_each(|(_, listener)| add(listener.as_fd(), LISTENER_TAG))?;
+        listeners.all().try_for_each(|(_, listener, _)| add(listener.as_fd(), LISTENER_TAG))?;
         ring.watch_fd(EPOLL_TAG, &epoll, Interest::Readable);
         Ok(Self { epoll, listeners, has_pending: true, warning_limiter: WarningLimiter::default() })
     }
@@ -116,24 +120,24 @@ impl Acceptor {
     }
 
     /// Accepts connections on every port except `skipped_port`. A connection that `keep` rejects is closed at once, to
-    /// free its descriptor.
+    /// free its descriptor. Each comes with the core that has its port to itself, if any.
     pub(super) fn accept(
         &mut self,
         now: Time,
         skipped_port: Option<PortKind>,
         mut keep: impl FnMut(PortKind, &mut DetachedSocket) -> bool,
-    ) -> Vec<(PortKind, DetachedSocket)> {
+    ) -> Vec<(PortKind, DetachedSocket, Option<CoreId>)> {
         let mut accepted = Vec::new();
         self.has_pending = skipped_port.is_some();
-        let listeners = self.listeners.all().filter(|(port, _)| Some(*port) != skipped_port);
-        'listeners: for (port, listener) in listeners {
+        let listeners = self.listeners.all().filter(|(port, ..)| Some(*port) != skipped_port);
+        'listeners: for (port, listener, owner) in listeners {
             for _ in 0..ACCEPT_BATCH_MAX {
                 syscall_count::count_syscall();
                 match listener.accept() {
                     Ok((stream, address)) => {
                         let mut detached = DetachedSocket::new(stream, address);
                         if keep(port, &mut detached) {
-                            accepted.push((port, detached));
+                            accepted.push((port, detached, owner));
                         } else {
                             self.warning_limiter.warn_rejected(now, address);
                         }

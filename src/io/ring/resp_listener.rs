@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, Time};
-use sunstar_peering::Peering;
+use sunstar_base::{ClusterVersion, CoreId, GroupId, Micros, NodeId, Time};
+use sunstar_peering::{Peering, RespAddresses};
 use sunstar_placement::ShardMap;
 use sunstar_pool::Pool;
 use sunstar_reactor::Reactor;
@@ -33,7 +33,7 @@ const VIEW_TTL_PER_GROUP: Micros = Micros(50);
 
 pub(super) struct RespListener {
     pub(super) transport: Transport<Token>,
-    core: usize,
+    core: CoreId,
     stats_updated_at: Time,
     /// The earliest next refresh of the gateway's cluster view, unless the map changes first.
     next_view_refresh: Time,
@@ -61,7 +61,7 @@ impl RespListener {
             core,
             core_count: config.core_count(),
             native_address: own_info.map_or_default(|it| it.client_address.clone()),
-            listeners: resp.listeners.iter().map(|listener| listener.addr).collect(),
+            listeners: resp.addresses_on_core(CoreId(core)).collect(),
             proxies_commands: resp.forwards_commands,
             command_timeout: COMMAND_TIMEOUT,
             seed: wall_offset ^ u64::from(core).rotate_left(32),
@@ -77,6 +77,7 @@ impl RespListener {
         let view = TopologyView {
             cluster: config.cluster,
             node: config.node,
+            port_core: CoreId(0),
             map,
             leaders: BTreeMap::new(),
             nodes: BTreeMap::new(),
@@ -100,7 +101,7 @@ impl RespListener {
         }
         Self {
             transport,
-            core: core.into(),
+            core: CoreId(core),
             stats_updated_at: Time(0),
             next_view_refresh: Time(0),
             is_view_stale: true,
@@ -125,7 +126,7 @@ impl RespListener {
         let is_due = now >= self.next_view_refresh || map.epoch != gateway.topology().map.epoch;
         if is_due && std::mem::take(&mut self.is_view_stale) {
             self.next_view_refresh = now + Micros(VIEW_TTL_PER_GROUP.0 * map.groups.len() as u64);
-            let topology = cluster_view(node, reactor, peering, &gateway.topology().stats);
+            let topology = cluster_view(node, reactor, peering, gateway.topology(), self.core);
             gateway.update_topology(topology);
         }
         if now.since(self.stats_updated_at) >= STATS_INTERVAL {
@@ -134,30 +135,36 @@ impl RespListener {
             gateway.resolve_abandoned_txns(&reactor.open_txns(), now);
             gateway.open_after_restore(&reactor.closed_slots());
             if std::mem::take(&mut self.are_stats_stale) {
-                publish_stats(&node.stats[self.core], &core_stats_without_db_sizes(reactor));
+                publish_stats(
+                    &node.stats[usize::from(self.core.0)],
+                    &core_stats_without_db_sizes(reactor),
+                );
             }
             let stats = node_stats(node);
             gateway.update_topology(TopologyView { stats, ..gateway.topology().clone() });
         }
         gateway.set_rules(reactor.cluster_version().map(ClusterVersion::rules));
-        let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
+        let others =
+            node.stats.iter().enumerate().filter(|&(core, _)| core != usize::from(self.core.0));
         let other_bytes =
             others.clone().map(|(_, core)| core.large_buffer_bytes.load(Ordering::Relaxed)).sum();
-        let (published, bytes) =
-            (&node.stats[self.core].large_buffer_bytes, gateway.sync_memory_usage(other_bytes));
+        let (published, bytes) = (
+            &node.stats[usize::from(self.core.0)].large_buffer_bytes,
+            gateway.sync_memory_usage(other_bytes),
+        );
         // Store only on change, because a store invalidates the other cores' cache line.
         if published.load(Ordering::Relaxed) != bytes {
             published.store(bytes, Ordering::Relaxed);
         }
         let others_lack_memory =
             others.clone().any(|(_, core)| core.lacks_memory.load(Ordering::Relaxed));
-        let published = &node.stats[self.core].lacks_memory;
+        let published = &node.stats[usize::from(self.core.0)].lacks_memory;
         let lacks_memory = gateway.sync_memory_shortage(others_lack_memory);
         if published.load(Ordering::Relaxed) != lacks_memory {
             published.store(lacks_memory, Ordering::Relaxed);
         }
         gateway.set_configured_log_level(LevelFilter::current());
-        if let Some(filter) = gateway.log_filter().filter(|_| self.core == 0)
+        if let Some(filter) = gateway.log_filter().filter(|_| self.core == CoreId(0))
             && self.log_filter.replace(filter) != Some(filter)
         {
             node.config.reloader.set_log_filter(filter);
@@ -167,11 +174,12 @@ impl RespListener {
 
     pub(super) fn publish_client_count(&self, node: &StateSharedByCores) {
         let count = self.transport.gateway.client_count();
-        node.stats[self.core].clients.store(count, Ordering::Relaxed);
+        node.stats[usize::from(self.core.0)].clients.store(count, Ordering::Relaxed);
     }
 
     pub(super) fn other_core_clients(&self, node: &StateSharedByCores) -> usize {
-        let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
+        let others =
+            node.stats.iter().enumerate().filter(|&(core, _)| core != usize::from(self.core.0));
         others.map(|(_, core)| core.clients.load(Ordering::Relaxed)).sum()
     }
 }
@@ -180,30 +188,34 @@ fn cluster_view(
     node: &StateSharedByCores,
     reactor: &Reactor,
     peering: &Peering<Token>,
-    stats: &NodeStats,
+    before: &TopologyView,
+    core: CoreId,
 ) -> TopologyView {
     let (config, map) = (&node.config, peering.map());
+    let lists_cores = reactor.cluster_version().is_some_and(|it| it.rules().lists_core_ports());
+    let own_ports = config.resp.as_ref().filter(|_| lists_cores);
+    let view = |addresses: RespAddresses, core_count, is_up, up_changed_at| NodeView {
+        resp_address: addresses.cluster,
+        plain_address: addresses.plain,
+        core_ports: if addresses.has_core_ports && lists_cores { core_count } else { 0 },
+        is_up,
+        up_changed_at,
+    };
     let node_view = |id: NodeId| {
         if id == config.node {
-            return NodeView {
-                resp_address: config.resp.as_ref().and_then(RespConfig::advertised_addresses),
-                plain_address: config.resp.as_ref().and_then(RespConfig::sentinel_addresses),
-                is_up: true,
-                up_changed_at: Time(0),
-            };
+            let addresses = config.resp.as_ref().map_or_default(RespConfig::advertised_addresses);
+            return view(addresses, config.core_count(), true, Time(0));
         }
         let peer = peering.nodes().get(&id).cloned().unwrap_or_default();
-        let (resp_address, plain_address) = (peer.resp_addresses, peer.plain_resp_addresses);
-        NodeView { resp_address, plain_address, is_up: peer.up, up_changed_at: peer.came_up_at }
+        view(peer.resp_addresses, peer.core_count, peer.up, peer.came_up_at)
     };
     let leader = |group: GroupId| Some((group, reactor.preferred_leader_for_clients(group)?));
     TopologyView {
-        cluster: config.cluster,
-        node: config.node,
+        port_core: own_ports.map_or(CoreId(0), |it| it.port_core(core)),
         map: map.clone(),
         leaders: map.groups.iter().filter_map(|group| leader(group.id)).collect(),
         nodes: map.nodes.iter().map(|node| (node.id, node_view(node.id))).collect(),
-        stats: *stats,
+        ..*before
     }
 }
 

@@ -12,14 +12,14 @@ use super::{PeerNodeStatus, Peering, SocketRole};
 use crate::clock_offset::ClockOffset;
 use crate::detector::{Action, silence_max};
 use crate::incarnations::IncarnationRecord;
-use crate::output::{DialPurpose, Output, PeerCloseReason, PeerEvent, ReachedNode};
+use crate::output::{DialPurpose, Output, PeerCloseReason, PeerEvent, ReachedNode, RespAddresses};
 use crate::registry::{IncarnationFile, NoSpace};
 
 impl<S: Copy + Ord> Peering<S> {
     /// Handles an event about a peer, sent by another core.
     pub fn handle_event(&mut self, now: Time, event: PeerEvent) {
         match event {
-            PeerEvent::Up(reached, [resp_addresses, plain_resp_addresses]) => {
+            PeerEvent::Up(reached, resp_addresses) => {
                 let ReachedNode { node, incarnation, core_count, .. } = reached;
                 let peer = PeerNodeStatus {
                     up: true,
@@ -28,7 +28,6 @@ impl<S: Copy + Ord> Peering<S> {
                     incarnation,
                     core_count,
                     resp_addresses,
-                    plain_resp_addresses,
                     down_count: self.nodes.get(&node).map_or(0, |before| before.down_count),
                     ..PeerNodeStatus::default()
                 };
@@ -149,7 +148,11 @@ impl<S: Copy + Ord> Peering<S> {
         self.detectors.get_mut(&node).expect("a detector outlives its socket").mark_up(now, socket);
         tracing::info!(%node, %incarnation, smp, "node up");
         let is_first_incarnation = self.incarnations().is_unreplaced(node);
-        let addresses = [reply.resp_address, reply.plain_address];
+        let addresses = RespAddresses {
+            cluster: reply.resp_address,
+            plain: reply.plain_address,
+            has_core_ports: reply.has_core_ports,
+        };
         let reached = ReachedNode { node, incarnation, is_first_incarnation, core_count: smp };
         self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         Ok(())
@@ -246,8 +249,7 @@ impl<S: Copy + Ord> Peering<S> {
                 is_first_incarnation: false,
                 core_count: peer.core_count,
             };
-            let addresses = [peer.resp_addresses.clone(), peer.plain_resp_addresses.clone()];
-            self.broadcast_event(now, PeerEvent::Up(reached, addresses));
+            self.broadcast_event(now, PeerEvent::Up(reached, peer.resp_addresses.clone()));
         } else {
             let detector = SocketRole::OutboundEstablished(DialPurpose::Detector(node));
             self.close_if(now, |role| role == detector, || PeerCloseReason::Superseded);

@@ -184,8 +184,9 @@ impl<S: Copy + Ord> Peering<S> {
             map: gets_map.then(|| (self.map.epoch, (self.settings.encode_map)(&self.map))),
             has_met: is_inquiry && self.incarnations().known(hello.node).is_some(),
             came_later: is_inquiry && self.settings.founding_config.is_none(),
-            resp_address: self.settings.resp_addresses.clone(),
-            plain_address: self.settings.plain_resp_addresses.clone(),
+            resp_address: self.settings.resp_addresses.cluster.clone(),
+            plain_address: self.settings.resp_addresses.plain.clone(),
+            has_core_ports: self.settings.resp_addresses.has_core_ports,
         };
         self.send(socket, |bytes| reply.encode(bytes));
         if let Some(refusal) = reply.refusal {

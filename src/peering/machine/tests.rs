@@ -321,9 +321,9 @@ fn a_node_removed_from_the_unwatched_set_stays_monitored() {
 fn a_dormant_node_that_restarts_is_met_again() {
     let mut pair = pair_with_n2_unmonitored();
     pair.nodes[1] = new_node(2, 1);
-    pair.nodes[1].settings.resp_addresses = Some("new:1".to_owned());
+    pair.nodes[1].settings.resp_addresses.cluster = Some("new:1".to_owned());
     pair.run(10_000);
-    assert_eq!(pair.nodes[0].nodes()[&N2.node].resp_addresses.as_deref(), Some("new:1"));
+    assert_eq!(pair.nodes[0].nodes()[&N2.node].resp_addresses.cluster.as_deref(), Some("new:1"));
     pair.nodes[1] = new_node(2, 2);
     assert_eq!(pair.run(1_000), ["n2 down"], "it was wiped");
 }

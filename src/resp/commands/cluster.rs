@@ -3,14 +3,14 @@
 //! `node/listing.rs` assigns the roles. Groups without slots do not count there, so their leaders are replicas. Otherwise a
 //! client of a cluster with all slots in one group would know only one node, and could not fail over.
 
-use sunstar_base::{NodeId, SLOT_COUNT, Slot};
+use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_commands::Id;
 use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::node::{AcceptingListener, TopologyView};
+use crate::node::{AcceptingListener, Endpoint, TopologyView};
 use crate::protocol::{Args, CLUSTER_DISABLED, Verdict, WriteFields};
 
 /// The error of a node that has just started. Clients would trust a partial slot map, but try another node after an error.
@@ -48,7 +48,7 @@ pub(super) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let master = gateway.cx.listing.own_master.filter(|_| state.command().id != Id::CLUSTER_MYID);
     cluster_reply(gateway, state, |view, writer| {
-        writer.text(&view.redis_node_id(master.unwrap_or(view.node)));
+        writer.text(&view.redis_node_id(master.unwrap_or(view.own_endpoint())));
     })
 }
 
@@ -71,7 +71,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
              total_cluster_links_buffer_limit_exceeded:0\r\n",
             if is_ok { "ok" } else { "fail" },
             u32::from(SLOT_COUNT) - served,
-            view.map.nodes.len(),
+            view.endpoints().count(),
             gateway.cx.listing.shards.len(),
             epoch = view.map.epoch,
         );
@@ -136,7 +136,7 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
 
 fn write_cluster_shards_node(
     view: &TopologyView,
-    node: NodeId,
+    node: Endpoint,
     leads: bool,
     listener: usize,
     writer: &mut Writer<'_>,
@@ -149,26 +149,26 @@ fn write_cluster_shards_node(
     writer.text_field("endpoint", host);
     writer.text_field("role", if leads { "master" } else { "replica" });
     writer.field("replication-offset").integer(0);
-    writer.text_field("health", if view.is_up(node) { "online" } else { "failed" });
+    writer.text_field("health", if view.is_up(node.node) { "online" } else { "failed" });
 }
 
 pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let (cx, listener) = (&gateway.cx, state.client.listener.index);
     state.client.listing_version = cx.listing.version;
     cluster_reply(gateway, state, |view, writer| {
-        let lines = view.map.nodes.iter().map(|node| node_line(cx, node.id, listener) + "\n");
+        let lines = view.endpoints().map(|node| node_line(cx, node, listener) + "\n");
         writer.verbatim(&lines.collect::<String>());
     })
 }
 
-fn node_line(cx: &Context, node: NodeId, listener: usize) -> String {
+fn node_line(cx: &Context, node: Endpoint, listener: usize) -> String {
     let Context { topology: view, listing, .. } = cx;
-    let myself = if node == view.node { "myself," } else { "" };
+    let myself = if node == view.own_endpoint() { "myself," } else { "" };
     let master = listing.master_of_replica(view, node);
     let (role, master) =
         master.map_or_else(|| ("master", "-".to_owned()), |it| ("slave", view.redis_node_id(it)));
     let (fail, link) =
-        if view.is_up(node) { ("", "connected") } else { (",fail?", "disconnected") };
+        if view.is_up(node.node) { ("", "connected") } else { (",fail?", "disconnected") };
     let (host, port) = view.address(node, listener).unwrap_or(("", 0));
     let (name, epoch) = (view.redis_node_id(node), view.map.epoch);
     let run = |&(first, last): &(u16, u16)| {
@@ -183,8 +183,8 @@ fn node_line(cx: &Context, node: NodeId, listener: usize) -> String {
 pub(super) fn replica_addresses(cx: &Context, listener: AcceptingListener) -> Vec<(&str, u16)> {
     let view = &cx.topology;
     let all = (!listener.redis_mode.proxies()).then(|| cx.listing.replicas(view));
-    let own = all.and_then(|mut all| all.remove(&view.node)).unwrap_or_default();
-    let up = own.into_iter().filter(|&it| view.is_up(it));
+    let own = all.and_then(|mut all| all.remove(&view.own_endpoint())).unwrap_or_default();
+    let up = own.into_iter().filter(|&it| view.is_up(it.node));
     up.filter_map(|it| view.address(it, listener.index)).collect()
 }
 
@@ -196,7 +196,7 @@ pub(super) fn replicas_or_failure_reports(
 ) -> Verdict {
     let (cx, view, name) = (&gateway.cx, &gateway.cx.topology, args.text(2));
     let listener = state.client.listener.index;
-    match view.map.nodes.iter().map(|it| it.id).find(|&it| view.redis_node_id(it) == name) {
+    match view.endpoints().find(|&it| view.redis_node_id(it) == name) {
         _ if state.mode().proxies() => state.fail(CLUSTER_DISABLED),
         None => state.fail(&format!("ERR Unknown node {name}")),
         Some(_) if state.command().id == Id::CLUSTER_COUNT_FAILURE_REPORTS => {
@@ -221,7 +221,7 @@ pub(super) fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
             let since = (wall_offset + known.up_changed_at.0) / 1_000;
             writer.map(6);
             writer.text_field("direction", "to");
-            writer.text_field("node", view.redis_node_id(node));
+            writer.text_field("node", view.redis_node_id(node.into()));
             writer.field("create-time").integer(since.cast_signed());
             writer.text_field("events", "rw");
             writer.field("send-buffer-allocated").integer(0);

@@ -19,7 +19,7 @@ struct InfoInputs<'a> {
     cx: &'a Context,
     /// The sum of all cores' reports.
     report: &'a StatsReport,
-    /// The key counts of the groups that this node leads, or of all groups for a non-cluster client.
+    /// The key counts of the groups that this endpoint leads, or of all groups for a non-cluster client.
     key_counts: &'a NodeStats,
     /// The listener that the requesting client connected to.
     listener: AcceptingListener,
@@ -65,8 +65,14 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
             Some(CoreReply::ClusterWide(answer)) => Some(sum_key_counts(answer)),
             _ => None,
         };
+        // Clients add up the keys of the masters. This core's report is the first.
+        let is_own = !listener.redis_mode.proxies() && cx.topology.has_core_ports();
+        let own_keys = match parts.first() {
+            Some(CoreReply::StatsReport(own)) if is_own => Some(own.node_stats),
+            _ => None,
+        };
         let report = StatsReport { script_and_function_counts, ..sum_reports(parts) };
-        let key_counts = all_keys.as_ref().unwrap_or(&report.node_stats);
+        let key_counts = &all_keys.or(own_keys).unwrap_or(report.node_stats);
         let sections = shown.into_iter().map(|(name, write)| {
             let mut text = InfoSectionText(format!("# {name}\r\n"));
             write(InfoInputs { cx, report: &report, key_counts, listener, is_sentinel }, &mut text);

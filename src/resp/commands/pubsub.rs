@@ -50,6 +50,11 @@ pub(super) fn pubsub_query(
             (ListChannels(kind, args.get(2).unwrap_or(b"*")).into(), ReplyFormat::Names)
         }
     };
+    if !state.mode().proxies() && gateway.cx.topology.has_core_ports() {
+        // Clients add up the subscribers of all that they take for nodes.
+        let answers = gateway.pubsub.query_own_gateway(&mut gateway.cx, &batch);
+        return Ok(state.reply(|writer| format.write(&answers, writer)));
+    }
     Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format))
 }
 

@@ -125,7 +125,15 @@ pub(super) fn sentinels(gateway: &mut Gateway, state: &mut Connection, _: Args<'
         writer.list(other_nodes(cx, listener, cx.topology.node), |(node, address), writer| {
             let is_up = cx.topology.nodes[&node].is_up;
             let flags = if is_up { "sentinel" } else { "s_down,sentinel,disconnected" };
-            write_instance(cx, &cx.topology.redis_node_id(node), node, address, flags, &[], writer);
+            write_instance(
+                cx,
+                &cx.topology.redis_node_id(node.into()),
+                node,
+                address,
+                flags,
+                &[],
+                writer,
+            );
         });
     })
 }
@@ -145,7 +153,7 @@ pub(super) fn check_quorum(gateway: &mut Gateway, state: &mut Connection, _: Arg
 
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let view = &gateway.cx.topology;
-    state.reply(|writer| writer.text(&view.redis_node_id(view.node)))
+    state.reply(|writer| writer.text(&view.redis_node_id(view.node.into())))
 }
 
 /// Notifies subscribers of nodes that went up or down, under every master name that they may be using.
@@ -214,7 +222,7 @@ fn write_instance(
     more: &[(&str, &str)],
     writer: &mut Writer<'_>,
 ) {
-    let (port, id) = (port.to_string(), cx.topology.redis_node_id(node));
+    let (port, id) = (port.to_string(), cx.topology.redis_node_id(node.into()));
     let common = [("name", name), ("ip", host), ("port", &port), ("runid", &id), ("flags", flags)];
     writer.map(common.len() + more.len());
     common.iter().chain(more).for_each(|(name, value)| writer.text_field(name, value));

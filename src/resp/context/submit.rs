@@ -118,6 +118,9 @@ impl Context {
         if let Some(cached) = state.input.moved_error_by_slot.get(&slot) {
             return Some(cached.clone());
         }
+        if self.listing.is_master_of(slot) {
+            return None;
+        }
         let (host, port) = self.topology.redirect_address(slot, state.client.listener.index)?;
         let cached = format!("MOVED {slot} {host}:{port}");
         state.client.listing_version = self.listing.version;

@@ -3,13 +3,15 @@
 //! In Redis Cluster a node is a master or the replica of one master, and libraries rely on that: they add up `DBSIZE` over the
 //! masters, and may scan a replica in its master's place. So a node is the *master* of the slots whose groups it leads, and a node
 //! that leads no slot is the *replica* of one master. Every command that names a role or covers the keyspace asks this module.
+//!
+//! If a node has a port for each core, "node" here means one of its cores: an [`Endpoint`].
 
 use std::rc::Rc;
 
 use sunstar_base::collections::{VecMap, VecSet};
-use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
+use sunstar_base::{GroupId, SLOT_COUNT, Slot};
 
-use super::view::TopologyView;
+use super::view::{Endpoint, TopologyView};
 
 /// Inclusive ranges of slots, ascending, and not adjacent.
 pub(crate) type SlotRanges = [(u16, u16)];
@@ -20,9 +22,9 @@ pub(crate) const ALL_SLOTS: &SlotRanges = &[(0, SLOT_COUNT - 1)];
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     /// The shard of each master.
-    pub(crate) shards: VecMap<NodeId, Shard>,
+    pub(crate) shards: VecMap<Endpoint, Shard>,
     /// The master of this node, if it is a replica.
-    pub(crate) own_master: Option<NodeId>,
+    pub(crate) own_master: Option<Endpoint>,
     /// The slots of this node, or of its master. A command keeps those with which it began.
     pub(crate) own_slots: Rc<SlotRanges>,
     pub(crate) is_master_of_all: bool,
@@ -50,8 +52,8 @@ impl Listing {
                 _ => shard.slots.push((first, last)),
             }
         }
-        next.own_master = next.master_of_replica(view, view.node);
-        let shard = next.shards.get(&next.own_master.unwrap_or(view.node));
+        next.own_master = next.master_of_replica(view, view.own_endpoint());
+        let shard = next.shards.get(&next.own_master.unwrap_or(view.own_endpoint()));
         next.own_slots = shard.map_or_else(Rc::default, |it| it.slots[..].into());
         next.is_master_of_all = next.own_master.is_none() && *next.own_slots == *ALL_SLOTS;
         // A master's gain needs no warning: the client also asks the node that has lost those slots, and is stopped there.
@@ -63,24 +65,37 @@ impl Listing {
         Self { version: self.version + u64::from(!is_harmless), ..next }
     }
 
+    #[inline]
+    pub(crate) fn is_master_of(&self, slot: Slot) -> bool {
+        self.own_master.is_none() && first_slot_from(&self.own_slots, slot.number()) == Some(slot)
+    }
+
     /// Returns the master of `node`, or `None` if that is a master itself. All nodes with the same view choose alike.
-    pub(crate) fn master_of_replica(&self, view: &TopologyView, node: NodeId) -> Option<NodeId> {
+    pub(crate) fn master_of_replica(
+        &self,
+        view: &TopologyView,
+        node: Endpoint,
+    ) -> Option<Endpoint> {
         // Multiplying by an odd number shuffles the masters differently for each node, which spreads the replicas.
         const SHUFFLE: u64 = 0x9e37_79b9_7f4a_7c15;
-        let fit = |&(master, shard): &(&NodeId, &Shard)| {
+        let fit = |&(master, shard): &(&Endpoint, &Shard)| {
             let count = shard.groups.iter().filter(|&&it| shard.may_list(view, it, node)).count();
-            (count == shard.groups.len(), count > 0, (master.0 ^ node.0).wrapping_mul(SHUFFLE))
+            (
+                count == shard.groups.len(),
+                count > 0,
+                (master.number() ^ node.number()).wrapping_mul(SHUFFLE),
+            )
         };
         let shards = (!self.shards.contains_key(&node)).then_some(&self.shards)?;
         shards.iter().max_by_key(fit).map(|(&master, _)| master)
     }
 
     /// Returns the replicas of each master that has any. Nodes without an address for cluster clients are left out.
-    pub(crate) fn replicas(&self, view: &TopologyView) -> VecMap<NodeId, Vec<NodeId>> {
+    pub(crate) fn replicas(&self, view: &TopologyView) -> VecMap<Endpoint, Vec<Endpoint>> {
         let mut replicas = VecMap::<_, Vec<_>>::new();
-        for node in view.map.nodes.iter().filter(|it| view.address(it.id, 0).is_some()) {
-            if let Some(master) = self.master_of_replica(view, node.id) {
-                replicas.entry(master).or_default().push(node.id);
+        for node in view.endpoints().filter(|&it| view.address(it, 0).is_some()) {
+            if let Some(master) = self.master_of_replica(view, node) {
+                replicas.entry(master).or_default().push(node);
             }
         }
         replicas
@@ -92,10 +107,11 @@ impl Shard {
     ///
     /// The preferred leader is hidden if the master also leads another group. When it takes over, redis-py would take the `MOVED`
     /// to a replica for a failover, and stop using the old master for both groups.
-    pub(crate) fn may_list(&self, view: &TopologyView, group: GroupId, replica: NodeId) -> bool {
+    pub(crate) fn may_list(&self, view: &TopologyView, group: GroupId, replica: Endpoint) -> bool {
         view.map.group(group).is_some_and(|it| {
-            it.members.contains(&replica)
-                && (self.groups.len() == 1 || it.preferred_leader != replica)
+            it.members.contains(&replica.node)
+                && view.endpoint(replica.node, group) == replica
+                && (self.groups.len() == 1 || it.preferred_leader != replica.node)
         })
     }
 }

@@ -20,5 +20,5 @@ pub(crate) use sentinel::{
 };
 pub(crate) use settings::REDIS_VERSION;
 pub use settings::Settings;
-pub(crate) use view::host_and_port;
+pub(crate) use view::{Endpoint, host_and_port};
 pub use view::{NodeStats, NodeView, TopologyView};

@@ -6,7 +6,9 @@ use std::rc::Rc;
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::limits::DATABASES;
-use sunstar_base::{ClusterId, GroupId, Micros, NodeId, Slot, Time, is_majority, majority_size};
+use sunstar_base::{
+    ClusterId, CoreId, GroupId, Micros, NodeId, Slot, Time, is_majority, majority_size,
+};
 use sunstar_placement::ShardMap;
 
 /// A node's addresses and liveness, as this node sees them.
@@ -16,10 +18,32 @@ pub struct NodeView {
     pub resp_address: Option<String>,
     /// The node's addresses for non-cluster Redis clients, at which it serves every key. Formatted like `resp_address`.
     pub plain_address: Option<String>,
+    /// The number of cores that each have a port, counting up from those of `resp_address`; 0 if all cores share those.
+    pub core_ports: u16,
     /// The failure detector reaches the node, or it is this node.
     pub is_up: bool,
     /// When `is_up` last changed.
     pub up_changed_at: Time,
+}
+
+/// What cluster clients take for a node: a node, or one of its cores if each has a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Endpoint {
+    pub(crate) node: NodeId,
+    pub(crate) core: CoreId,
+}
+
+impl Endpoint {
+    /// Returns a number that is the node's ID for its first core, and differs for the others.
+    pub(crate) const fn number(self) -> u64 {
+        self.node.0 ^ (self.core.0 as u64) << 48
+    }
+}
+
+impl From<NodeId> for Endpoint {
+    fn from(node: NodeId) -> Self {
+        Self { node, core: CoreId(0) }
+    }
 }
 
 /// The keys, memory, disk and CPU time of this node, or of one of its cores.
@@ -91,6 +115,8 @@ pub struct TopologyView {
     pub cluster: ClusterId,
     /// The ID of this node.
     pub node: NodeId,
+    /// This core, if each has a port; otherwise core 0.
+    pub port_core: CoreId,
     /// The shard map that this core uses.
     pub map: Rc<ShardMap>,
     /// The known leader of each group of the map. For a group with several leaders, this node if it is one of them.
@@ -171,20 +197,46 @@ impl TopologyView {
         self.leaders.get(&group).copied().filter(|&leader| self.is_up(leader))
     }
 
-    /// Returns the node that clients see as the master of `group`: its leader, or else its preferred leader.
+    pub(crate) const fn own_endpoint(&self) -> Endpoint {
+        Endpoint { node: self.node, core: self.port_core }
+    }
+
+    /// Whether cluster clients see this node's cores as nodes.
+    pub(crate) fn has_core_ports(&self) -> bool {
+        self.endpoint_count(self.node) > 1
+    }
+
+    fn endpoint_count(&self, node: NodeId) -> u16 {
+        self.nodes.get(&node).map_or(1, |it| it.core_ports.max(1))
+    }
+
+    /// Returns the endpoints of all nodes of the map.
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = Endpoint> {
+        self.map.nodes.iter().map(|it| it.id).flat_map(|node| {
+            (0..self.endpoint_count(node)).map(move |core| Endpoint { node, core: CoreId(core) })
+        })
+    }
+
+    /// Returns the endpoint at which `node` serves the keys of `group`.
+    pub(crate) fn endpoint(&self, node: NodeId, group: GroupId) -> Endpoint {
+        Endpoint { node, core: ShardMap::core_of_group(group, self.endpoint_count(node)) }
+    }
+
+    /// Returns the endpoint that clients see as the master of `group`: its leader, or else its preferred leader.
     ///
     /// A node without a Redis address has a stand-in, which forwards: the first member with one, else the first node.
-    pub(crate) fn master_of(&self, group: GroupId) -> Option<NodeId> {
+    pub(crate) fn master_of(&self, group: GroupId) -> Option<Endpoint> {
         let info = self.map.group(group);
         let primary = self.leader(group).or(info.map(|info| info.preferred_leader))?;
         let is_up_with = |node: &NodeId, address: bool| {
             self.nodes.get(node).is_some_and(|it| it.is_up && it.resp_address.is_some() == address)
         };
         if !is_up_with(&primary, false) {
-            return Some(primary);
+            return Some(self.endpoint(primary, group));
         }
         let mut others = self.members(group).iter().chain(self.nodes.keys());
-        Some(others.find(|node| is_up_with(node, true)).copied().unwrap_or(primary))
+        let stand_in = others.find(|node| is_up_with(node, true));
+        Some(self.endpoint(stand_in.copied().unwrap_or(primary), group))
     }
 
     /// Whether this node reaches no majority of the nodes, and lacks a leader for some slots.
@@ -229,9 +281,11 @@ impl TopologyView {
         })
     }
 
-    /// The host and port of a node's listener at this position, or of its first listener if the node has fewer.
-    pub(crate) fn address(&self, node: NodeId, listener: usize) -> Option<(&str, u16)> {
-        host_and_port(self.nodes.get(&node)?.resp_address.as_deref()?, listener)
+    /// The host and port of an endpoint's listener at this position, or of its first listener if it has fewer.
+    pub(crate) fn address(&self, at: Endpoint, listener: usize) -> Option<(&str, u16)> {
+        let addresses = self.nodes.get(&at.node)?.resp_address.as_deref()?;
+        let (host, port) = host_and_port(addresses, listener)?;
+        Some((host, port.checked_add(at.core.0)?))
     }
 
     /// Returns a node's address number `position` for non-cluster Redis clients, or its first one if it has fewer.
@@ -248,23 +302,24 @@ impl TopologyView {
         self.leader(slots.into_iter().rev().max_by_key(|&(_, slots)| slots)?.0)
     }
 
-    /// Returns a node's permanent Redis Cluster ID: forty hexadecimal digits derived from the cluster and node IDs.
-    /// People and tools use the first eight, so those are unique among a cluster's nodes with 32-bit IDs.
-    pub(crate) fn redis_node_id(&self, node: NodeId) -> String {
+    /// Returns an endpoint's permanent Redis Cluster ID: forty hexadecimal digits derived from the cluster, node and core.
+    /// People and tools use the first eight, so those are unique among a cluster's nodes with 32-bit IDs, and their cores with 16-bit ones.
+    pub(crate) fn redis_node_id(&self, at: Endpoint) -> String {
         // An odd multiplier is a bijection, and the golden ratio spreads consecutive IDs far apart.
         const GOLDEN_RATIO: u64 = 0x9e37_79b1;
-        let spread = (node.0 ^ node.0 >> 32).wrapping_mul(GOLDEN_RATIO);
+        let spread = (at.number() ^ at.number() >> 32).wrapping_mul(GOLDEN_RATIO);
         let first = (spread ^ self.cluster.0) & 0xffff_ffff;
-        format!("{first:08x}{:016x}{:016x}", self.cluster.0, node.0)
+        format!("{first:08x}{:016x}{:016x}", self.cluster.0 ^ u64::from(at.core.0), at.node.0)
     }
 
-    /// The address of the slot's leader, if that is certainly another node and can be reached.
+    /// The address of the slot's leader, if that is certainly another endpoint and can be reached.
     pub(crate) fn redirect_address(&self, slot: Slot, listener: usize) -> Option<(&str, u16)> {
         let group = self.group_of(slot);
-        if self.leaders.get(&group) == Some(&self.node) {
+        let leader = self.endpoint(*self.leaders.get(&group)?, group);
+        if leader == self.own_endpoint() || !self.is_up(leader.node) {
             return None;
         }
-        self.address(self.leader(group)?, listener)
+        self.address(leader, listener)
     }
 }
 

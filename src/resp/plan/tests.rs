@@ -122,7 +122,15 @@ fn plan_in_context((_, groups, change): ContextCase, work: CommandSummary<'_>) -
     let (client_address, peer_address, leaders, nodes, stats) = Default::default();
     let node = NodeInfo { id: NodeId(1), client_address, peer_address };
     let map = Rc::new(ShardMap::initial(vec![node], groups).expect("a map"));
-    let view = TopologyView { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats };
+    let view = TopologyView {
+        cluster: ClusterId(7),
+        node: NodeId(1),
+        port_core: sunstar_base::CoreId(0),
+        map,
+        leaders,
+        nodes,
+        stats,
+    };
     let outages = Outages::default();
     let cross_group = CrossGroupPolicy::Atomic;
     let mut at = PlanContext {

@@ -42,5 +42,7 @@ pub(super) fn is_other_node_event(view: &TopologyView, channel: &[u8], message: 
     } else {
         channel.starts_with(b"__keyevent@").then_some(message)
     };
-    key.is_some_and(|key| view.master_of(view.group_of(Slot::of_key(key))) != Some(view.node))
+    key.is_some_and(|key| {
+        view.master_of(view.group_of(Slot::of_key(key))) != Some(view.own_endpoint())
+    })
 }

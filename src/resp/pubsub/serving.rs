@@ -44,6 +44,16 @@ impl PubSub {
         }
     }
 
+    /// Answers questions about this core's subscribers alone.
+    pub(crate) fn query_own_gateway(
+        &mut self,
+        cx: &mut Context,
+        batch: &Batch,
+    ) -> Vec<PubSubReply> {
+        let mut left = FanoutBudget::default();
+        batch.requests().map(|it| self.serve_broker_request(cx, it, &mut left)).collect()
+    }
+
     /// Executes a request from the broker on this core's subscribers. Short messages go to [`Self::publish`].
     pub(crate) fn serve_broker_request(
         &mut self,

@@ -112,7 +112,7 @@ fn all_commands_give_a_replica_the_same_master() {
     let (mut env, _, client) = harness_with_clients();
     // The master of group 1 leads no other, so the group's preferred leader can be its replica.
     let view = test_view(|group| Some(if group == 1 { 2 } else { 3 }));
-    let [own, master] = [1, 2].map(|id| view.redis_node_id(NodeId(id)));
+    let [own, master] = [1, 2].map(|id| view.redis_node_id(NodeId(id).into()));
     env.gateway.update_topology(view.clone());
     for command in ["CLUSTER SLOTS\r\n", "CLUSTER SHARDS\r\n"] {
         let reply = env.send(client, command);

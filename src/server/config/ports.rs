@@ -28,6 +28,7 @@ pub(super) fn check_addresses(
     if settings.resp_plain_addr.iter().any(|address| address.port() == 0) {
         return Err(layers.value_error("resp.plain_addr", "give a port other than 0, such as 6379"));
     }
+    check_core_ports(settings).map_err(|cause| layers.value_error("resp.core_ports", &cause))?;
     check_listeners(settings, layers)?;
     match membership {
         Membership::Initial(first) => check_ports_not_swapped(&settings.node, first, layers),
@@ -35,14 +36,42 @@ pub(super) fn check_addresses(
     }
 }
 
-fn check_listeners(
-    Settings { node, resp_addr, resp_plain_addr, .. }: &Settings,
-    layers: &Layers,
-) -> Result<(), ConfigError> {
+/// Returns the number of consecutive ports that each of `resp.addr` takes.
+fn ports_per_listener(settings: &Settings) -> u16 {
+    let cores = u16::try_from(settings.node.smp).unwrap_or(u16::MAX);
+    if settings.resp_config.has_core_ports { cores } else { 1 }
+}
+
+fn check_core_ports(settings: &Settings) -> Result<(), String> {
+    let Settings { resp_config, resp_addr, resp_advertised, .. } = settings;
+    if !resp_config.has_core_ports {
+        return Ok(());
+    }
+    if resp_addr.is_empty() || resp_config.forwards_commands {
+        return Err(
+            "it is for clients of Redis Cluster: set resp.addr, without resp.forward".into()
+        );
+    }
+    let count = ports_per_listener(settings);
+    let advertised = resp_advertised.iter().filter_map(|it| it.rsplit_once(':')?.1.parse().ok());
+    let mut ports = resp_addr.iter().map(SocketAddr::port).chain(advertised);
+    let last = u16::MAX - count.saturating_sub(1);
+    ports.find(|port| !(1..=last).contains(port)).map_or(Ok(()), |port| {
+        Err(format!(
+            "{count} cores cannot count their ports from {port}: give one from 1 to {last}"
+        ))
+    })
+}
+
+fn check_listeners(settings: &Settings, layers: &Layers) -> Result<(), ConfigError> {
+    let Settings { node, resp_addr, resp_plain_addr, .. } = settings;
     let mut all =
         vec![("network.client_addr", node.client_addr), ("network.peer_addr", node.peer_addr)];
     all.extend(node.admin_addr.map(|address| ("network.admin_addr", address)));
-    all.extend(resp_addr.iter().map(|&address| ("resp.addr", address)));
+    for core in 0..ports_per_listener(settings) {
+        let name = if core == 0 { "resp.addr" } else { "resp.core_ports" };
+        all.extend(resp_addr.iter().map(|it| (name, SocketAddr::new(it.ip(), it.port() + core))));
+    }
     all.extend(resp_plain_addr.iter().map(|&address| ("resp.plain_addr", address)));
     for (at, &(name, address)) in all.iter().enumerate() {
         if let Some((other, taken)) =

@@ -207,6 +207,13 @@ pub static SETTINGS: &[Setting] = &[
              the listen address, with a wildcard IP replaced by the host of the node's client \
              address",
         ),
+    setting("resp.core_ports", "resp-core-ports", "BOOL")
+        .field(&SettingField(BOOLEAN, |it| &mut it.resp_config.has_core_ports))
+        .with_default("false")
+        .help(
+            "Give each core a port of its own, counting up from that of --resp-addr, and list it \
+             as a node of Redis Cluster. Cluster clients then reach each key's core themselves",
+        ),
     setting("resp.forward", "resp-forward", "BOOL")
         .field(&SettingField(BOOLEAN, |it| &mut it.resp_config.forwards_commands))
         .with_default("false")

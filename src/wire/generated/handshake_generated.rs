@@ -955,6 +955,7 @@ impl<'a> PeerHelloReply<'a> {
   pub const VT_PLAIN_ADDRESS: ::flatbuffers::VOffsetT = 22;
   pub const VT_HAS_MET: ::flatbuffers::VOffsetT = 24;
   pub const VT_CAME_LATER: ::flatbuffers::VOffsetT = 26;
+  pub const VT_HAS_CORE_PORTS: ::flatbuffers::VOffsetT = 28;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -976,6 +977,7 @@ impl<'a> PeerHelloReply<'a> {
     if let Some(x) = args.refusal { builder.add_refusal(x); }
     builder.add_protocol(args.protocol);
     builder.add_smp(args.smp);
+    builder.add_has_core_ports(args.has_core_ports);
     builder.add_came_later(args.came_later);
     builder.add_has_met(args.has_met);
     builder.finish()
@@ -1066,6 +1068,13 @@ impl<'a> PeerHelloReply<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(PeerHelloReply::VT_CAME_LATER, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn has_core_ports(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(PeerHelloReply::VT_HAS_CORE_PORTS, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for PeerHelloReply<'_> {
@@ -1086,6 +1095,7 @@ impl ::flatbuffers::Verifiable for PeerHelloReply<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("plain_address", Self::VT_PLAIN_ADDRESS, false)?
      .visit_field::<bool>("has_met", Self::VT_HAS_MET, false)?
      .visit_field::<bool>("came_later", Self::VT_CAME_LATER, false)?
+     .visit_field::<bool>("has_core_ports", Self::VT_HAS_CORE_PORTS, false)?
      .finish();
     Ok(())
   }
@@ -1103,6 +1113,7 @@ pub struct PeerHelloReplyArgs<'a> {
     pub plain_address: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub has_met: bool,
     pub came_later: bool,
+    pub has_core_ports: bool,
 }
 impl<'a> Default for PeerHelloReplyArgs<'a> {
   #[inline]
@@ -1120,6 +1131,7 @@ impl<'a> Default for PeerHelloReplyArgs<'a> {
       plain_address: None,
       has_met: false,
       came_later: false,
+      has_core_ports: false,
     }
   }
 }
@@ -1178,6 +1190,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PeerHelloReplyBuilder<'a, 'b,
     self.fbb_.push_slot::<bool>(PeerHelloReply::VT_CAME_LATER, came_later, false);
   }
   #[inline]
+  pub fn add_has_core_ports(&mut self, has_core_ports: bool) {
+    self.fbb_.push_slot::<bool>(PeerHelloReply::VT_HAS_CORE_PORTS, has_core_ports, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PeerHelloReplyBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     PeerHelloReplyBuilder {
@@ -1207,6 +1223,7 @@ impl ::core::fmt::Debug for PeerHelloReply<'_> {
       ds.field("plain_address", &self.plain_address());
       ds.field("has_met", &self.has_met());
       ds.field("came_later", &self.came_later());
+      ds.field("has_core_ports", &self.has_core_ports());
       ds.finish()
   }
 }

@@ -41,6 +41,7 @@ fn hellos_arrive_as_they_were_sent() {
             map,
             resp_address: Some("host:6379".to_owned()),
             plain_address: Some("host:6380".to_owned()),
+            has_core_ports: random.bool(),
             has_met: random.bool(),
             came_later: random.bool(),
         };

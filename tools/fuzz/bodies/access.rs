@@ -55,8 +55,15 @@ fn gateway(initial_password_hash: Option<Digest>) -> Gateway {
     };
     let (leaders, nodes, stats) = Default::default();
     let map = Rc::new(ShardMap::initial(vec![super::maps::node(1)], 1).expect("valid"));
-    let view =
-        TopologyView { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, stats };
+    let view = TopologyView {
+        cluster: ClusterId::default(),
+        node: NodeId(1),
+        port_core: sunstar::base::CoreId(0),
+        map,
+        leaders,
+        nodes,
+        stats,
+    };
     let mut gateway = Gateway::new(settings, view);
     let policy = LoginPolicy { initial_password_hash, ..LoginPolicy::default() };
     gateway.set_acl(&Rc::new(RefCell::new(Acl::new(policy, Freshness::Current))));

@@ -12,7 +12,15 @@ fn three_group_view() -> TopologyView {
     let (client_address, peer_address, leaders, nodes, stats) = Default::default();
     let node = NodeInfo { id: NodeId(1), client_address, peer_address };
     let map = Rc::new(ShardMap::initial(vec![node], 3).expect("a map"));
-    TopologyView { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats }
+    TopologyView {
+        cluster: ClusterId(7),
+        node: NodeId(1),
+        port_core: sunstar_base::CoreId(0),
+        map,
+        leaders,
+        nodes,
+        stats,
+    }
 }
 
 fn new_write(key: &str, reply_position: u64) -> Pending {
