@@ -9,12 +9,12 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use sunstar_base::limits::HANDSHAKE_BODY_MAX;
-use sunstar_base::{AlignedBuf, Micros};
+use sunstar_base::{AlignedBuf, GroupId, Micros};
 use sunstar_client::blocking::Client;
-use sunstar_client::{Access, Options};
+use sunstar_client::{Access, Credentials, Options};
 use sunstar_tls::Stream;
-use sunstar_wire::frame::{FrameScan, PROTOCOL_VERSION, scan_frame};
-use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
+use sunstar_wire::frame::{Frame, FrameScan, PROTOCOL_VERSION, scan_frame};
+use sunstar_wire::handshake::{ClientHello, ClientHelloReply, PeerHello, PeerHelloReply};
 
 /// How long to wait for a response before probing whether the port speaks another protocol.
 pub const WRONG_PROTOCOL_PROBE_DELAY: Micros = Micros::from_secs(1);
@@ -87,19 +87,42 @@ fn probe_with_http(address: &str, access: &Access) -> io::Result<[u8; 4]> {
 
 /// Detects a peer port, which replies with a rejection to a handshake that has no cluster or node ID.
 fn is_peer_port(address: &str, access: &Access) -> io::Result<bool> {
-    let (mut stream, mut hello) = (connect(address, access, PROBE_TIMEOUT)?, Vec::new());
+    let mut hello = Vec::new();
     PeerHello { protocol: PROTOCOL_VERSION, ..PeerHello::default() }.encode(&mut hello);
-    stream.write_all(&hello)?;
+    exchange(connect(address, access, PROBE_TIMEOUT)?, &hello, |it| {
+        PeerHelloReply::parse(it).is_ok()
+    })
+}
+
+/// Returns what the node at a client port says of itself.
+///
+/// # Errors
+/// If it does not answer so within `timeout`.
+pub fn greet(address: &str, access: &Access, timeout: Duration) -> io::Result<ClientHelloReply> {
+    let (mut hello, credentials) =
+        (Vec::new(), access.credentials.as_ref().map(Credentials::parts));
+    ClientHello::new(access.cluster, GroupId(0)).encode_with_credentials(credentials, &mut hello);
+    exchange(connect(address, access, timeout)?, &hello, ClientHelloReply::parse)?
+        .map_err(io::Error::other)
+}
+
+/// Sends a handshake, and parses the frame that answers it.
+fn exchange<T>(
+    mut stream: Box<dyn Stream>,
+    hello: &[u8],
+    parse: impl FnOnce(&Frame<'_>) -> T,
+) -> io::Result<T> {
+    stream.write_all(hello)?;
     stream.flush()?;
     let (mut received, mut bytes) = (AlignedBuf::new(), [0; 1_024]);
     loop {
         if let FrameScan::Frame(frame) =
             scan_frame(&received, HANDSHAKE_BODY_MAX).map_err(io::Error::other)?
         {
-            return Ok(PeerHelloReply::parse(&frame).is_ok());
+            return Ok(parse(&frame));
         }
         match stream.read(&mut bytes)? {
-            0 => return Ok(false),
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             count => received.extend_from_slice(&bytes[..count]),
         }
     }

@@ -318,6 +318,11 @@ impl NodeConfig {
         u16::try_from(self.smp).expect("preflight limits the number of cores")
     }
 
+    /// Returns 0 if the node has no admin port, or the kernel chooses it.
+    pub(super) fn admin_port(&self) -> u16 {
+        self.admin_addr.map_or(0, |it| it.port())
+    }
+
     /// The node's memory divided by its cores, which bounds each core's buffers.
     pub(super) fn core_memory(&self) -> u64 {
         self.memory_bytes / u64::from(self.core_count())

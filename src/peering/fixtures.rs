@@ -22,6 +22,7 @@ pub(crate) fn settings(cluster: ClusterId, node: NodeId, incarnation: Incarnatio
         core_count: 1,
         election_timeout: Micros::from_secs(1),
         peer_address: None,
+        admin_port: 0,
         resp_addresses: crate::RespAddresses::default(),
         encode_map: |_| vec![7],
         nonce_seed: [node.0.to_le_bytes()[0]; 32],

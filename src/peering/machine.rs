@@ -57,6 +57,8 @@ pub struct Settings {
     pub election_timeout: Micros,
     /// Where other nodes reach this one, if its settings overrule the map.
     pub peer_address: Option<String>,
+    /// The admin port, which native clients are told; 0 if there is none.
+    pub admin_port: u16,
     /// Where Redis clients reach the node.
     pub resp_addresses: RespAddresses,
     /// Encodes the map that is sent to a node with an older one, or in reply to a bootstrap inquiry.

@@ -102,6 +102,7 @@ impl Harness {
         let settings = Settings {
             core,
             core_count,
+            admin_port: 0,
             native_address: "node-1".to_owned(),
             listeners: addresses.map(|address| address.parse().expect("valid")).to_vec(),
             proxies_commands: false,

@@ -55,6 +55,7 @@ impl GatewayConfig {
         let settings = Settings {
             core: core.0,
             core_count,
+            admin_port: 0,
             native_address: Port::Client.address(host),
             listeners: vec![PLACEHOLDER_ADDRESS],
             proxies_commands: self.forwards_commands,

@@ -482,6 +482,7 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
         core_count,
         election_timeout,
         peer_address: machine.new_addresses(&config.shard_map).map(|it| it.peer_address),
+        admin_port: 0,
         resp_addresses: sunstar_peering::RespAddresses {
             cluster: resp_address,
             ..Default::default()

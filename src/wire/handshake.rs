@@ -40,6 +40,8 @@ pub struct ClientHelloReply {
     pub smp: u16,
     /// Why the connection is about to be closed.
     pub refusal: Option<String>,
+    /// The node's admin port; 0 if it has none.
+    pub admin_port: u16,
 }
 
 /// The purpose of a connection between nodes.
@@ -224,6 +226,7 @@ impl ClientHelloReply {
             core: self.core.0,
             smp: self.smp,
             refusal: self.refusal.as_deref().map(|text| body.create_string(text)),
+            admin_port: self.admin_port,
         };
         let root = schema::ClientHelloReply::create(body, &args);
         encoder.finish(FrameKind::ClientHelloReply, root, out);
@@ -243,6 +246,7 @@ impl ClientHelloReply {
             core: CoreId(reply.core()),
             smp: reply.smp(),
             refusal: reply.refusal().map(str::to_owned),
+            admin_port: reply.admin_port(),
         })
     }
 }

@@ -217,8 +217,15 @@ fn sample_replies() -> Vec<AlignedBuf> {
 fn sample_handshakes() -> Vec<AlignedBuf> {
     let (cluster, node, incarnation) = (ClusterId(7), NodeId(1), Incarnation(9));
     let (core, smp, refusal) = (CoreId(1), 2, Some("no".to_owned()));
-    let client_reply =
-        ClientHelloReply { protocol: 1, cluster, node, core, smp, refusal: refusal.clone() };
+    let client_reply = ClientHelloReply {
+        protocol: 1,
+        cluster,
+        node,
+        core,
+        smp,
+        refusal: refusal.clone(),
+        admin_port: 0,
+    };
     let hello = PeerHello {
         protocol: 1,
         cluster,

@@ -122,6 +122,7 @@ impl Gateways {
         let settings = Settings {
             core: 0,
             core_count: 1,
+            admin_port: 0,
             native_address: cluster.map().nodes[0].client_address.clone(),
             listeners: Vec::new(),
             proxies_commands,
@@ -480,8 +481,16 @@ impl Gateways {
             }
             let mut reply = Vec::new();
             let (cluster, protocol) = (self.at(at).topology().cluster, PROTOCOL_VERSION);
-            ClientHelloReply { protocol, cluster, node, core: CoreId(0), smp: 1, refusal: None }
-                .encode(&mut reply);
+            ClientHelloReply {
+                protocol,
+                cluster,
+                node,
+                core: CoreId(0),
+                smp: 1,
+                refusal: None,
+                admin_port: 0,
+            }
+            .encode(&mut reply);
             self.at(at).on_native_input(connection, &reply, now);
         }
     }

@@ -69,6 +69,7 @@ impl Clients {
         let settings = Settings {
             core: 0,
             core_count: 1,
+            admin_port: 0,
             native_address: map.nodes[0].client_address.clone(),
             listeners: Vec::new(),
             proxies_commands: true,
@@ -92,7 +93,7 @@ impl Clients {
         let view = TopologyView {
             cluster: ClusterId(7),
             node: own,
-            port_core: sunstar::base::CoreId(0),
+            port_core: CoreId(0),
             leaders: leaders.into_iter().collect(),
             nodes: map.nodes.iter().map(|node| (node.id, up.clone())).collect(),
             map: Rc::new(map),
@@ -187,7 +188,15 @@ impl Clients {
 /// Another node's answer to a greeting, which comes from its sockets and not from its reactor.
 fn welcome(node: NodeId) -> Vec<u8> {
     let (mut reply, cluster, core) = (Vec::new(), ClusterId(7), CoreId(0));
-    ClientHelloReply { protocol: PROTOCOL_VERSION, cluster, node, core, smp: 1, refusal: None }
-        .encode(&mut reply);
+    ClientHelloReply {
+        protocol: PROTOCOL_VERSION,
+        cluster,
+        node,
+        core,
+        smp: 1,
+        refusal: None,
+        admin_port: 0,
+    }
+    .encode(&mut reply);
     reply
 }

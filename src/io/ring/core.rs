@@ -137,6 +137,7 @@ impl CoreLoop {
             core_count: config.core_count(),
             election_timeout: config.election_timeout,
             peer_address: config.advertised.as_ref().map(|it| it.peer_address.clone()),
+            admin_port: config.admin_port(),
             resp_addresses: resp.map_or_default(RespConfig::advertised_addresses),
             encode_map,
             nonce_seed,

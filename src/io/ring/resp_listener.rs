@@ -61,6 +61,7 @@ impl RespListener {
             core,
             core_count: config.core_count(),
             native_address: own_info.map_or_default(|it| it.client_address.clone()),
+            admin_port: config.admin_port(),
             listeners: resp.addresses_on_core(CoreId(core)).collect(),
             proxies_commands: resp.forwards_commands,
             command_timeout: COMMAND_TIMEOUT,

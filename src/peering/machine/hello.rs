@@ -30,10 +30,18 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Encodes the handshake reply to a client whose connection is served by `core`.
     pub fn client_hello_reply(&self, core: CoreId, refusal: Option<String>) -> Vec<u8> {
-        let Settings { cluster, node, core_count: smp, .. } = self.settings;
+        let Settings { cluster, node, core_count: smp, admin_port, .. } = self.settings;
         let mut bytes = Vec::new();
-        ClientHelloReply { protocol: PROTOCOL_VERSION, cluster, node, core, smp, refusal }
-            .encode(&mut bytes);
+        ClientHelloReply {
+            protocol: PROTOCOL_VERSION,
+            cluster,
+            node,
+            core,
+            smp,
+            refusal,
+            admin_port,
+        }
+        .encode(&mut bytes);
         bytes
     }
 

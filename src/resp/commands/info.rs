@@ -108,6 +108,7 @@ fn server_section(inputs: InfoInputs<'_>, text: &mut InfoSectionText) {
     text.put("redis_version", REDIS_VERSION);
     text.put("server_name", "sunstar");
     text.put("sunstar_version", env!("CARGO_PKG_VERSION"));
+    text.put("sunstar_admin_port", settings.admin_port);
     text.put("redis_mode", mode);
     text.put("os", "Linux");
     text.put("arch_bits", usize::BITS);

@@ -17,6 +17,8 @@ pub struct Settings {
     pub core_count: u16,
     /// This node's native-protocol address in the shard map, to which other nodes connect as clients.
     pub native_address: String,
+    /// The admin port; 0 if there is none.
+    pub admin_port: u16,
     /// The addresses on which the node listens for Redis clients.
     pub listeners: Vec<SocketAddr>,
     /// Whether the `listeners` forward commands on slots that are led elsewhere, instead of answering `MOVED`.

@@ -19,7 +19,7 @@ use hyper_util::rt::TokioIo;
 use sunstar_admin::{CLUSTER_HEADER, GroupRefusal, PROGRAM_HEADER, parse_cluster_header};
 use sunstar_base::ClusterId;
 use sunstar_cli::ports::connect_plain;
-use sunstar_client::Credentials;
+use sunstar_client::{Access, Credentials};
 use sunstar_tls::{explain, explain_refusal};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -59,6 +59,12 @@ pub fn get(address: &str, path: &str, timeout: Duration) -> io::Result<Response>
     send(ClusterId(0), address, path, None, timeout)
 }
 
+/// Returns the body of a GET if it succeeds within two seconds, for a caller that can do without it.
+pub fn try_get(access: &Access, address: &str, path: &str) -> Option<Vec<u8>> {
+    let response = send_request(access, address, Request::get(path), "", Duration::from_secs(2));
+    response.ok().filter(|it| it.0.code == 200).map(|it| it.0.body)
+}
+
 /// Sends a POST with a JSON `body`, otherwise like `get`.
 ///
 /// # Errors
@@ -82,7 +88,7 @@ pub(crate) fn send(
     if cluster != ClusterId(0) {
         request = request.header(CLUSTER_HEADER, format!("{:016x}", cluster.0));
     }
-    Ok(send_request(address, request, body.unwrap_or_default(), timeout)?.0)
+    Ok(send_request(auth_and_tls(), address, request, body.unwrap_or_default(), timeout)?.0)
 }
 
 /// Sends a GET, and also returns the node's cluster ID.
@@ -91,13 +97,14 @@ pub(crate) fn get_response_and_cluster_id(
     path: &str,
     timeout: Duration,
 ) -> io::Result<ResponseWithClusterId> {
-    send_request(address, Request::get(path), "", timeout)
+    send_request(auth_and_tls(), address, Request::get(path), "", timeout)
 }
 
 /// A response and the cluster ID in its headers. Nodes omit the ID while starting.
 type ResponseWithClusterId = (Response, Option<ClusterId>);
 
 fn send_request(
+    access: &Access,
     address: &str,
     request: Builder,
     body: &str,
@@ -105,13 +112,15 @@ fn send_request(
 ) -> io::Result<ResponseWithClusterId> {
     let mut request =
         request.header(HOST, address).header(CONNECTION, "close").header(PROGRAM_HEADER, "1");
-    if let Some((user, password)) = auth_and_tls().credentials.as_ref().map(Credentials::parts) {
+    if let Some((user, password)) = access.credentials.as_ref().map(Credentials::parts) {
         let login = BASE64_STANDARD.encode([user, password].join(&b':'));
         request = request.header(AUTHORIZATION, format!("Basic {login}"));
     }
     let request = request.body(body.to_owned()).map_err(io::Error::other)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async { round_trip(connect(address, timeout).await?, request, timeout).await })
+    runtime.block_on(async {
+        round_trip(connect(access, address, timeout).await?, request, timeout).await
+    })
 }
 
 /// A connection, with or without TLS.
@@ -119,12 +128,12 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-async fn connect(address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+async fn connect(access: &Access, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
     let socket = connect_plain(address, timeout)?;
     socket.set_nodelay(true)?;
     socket.set_nonblocking(true)?;
     let socket = TcpStream::from_std(socket)?;
-    let Some(tls) = &auth_and_tls().tls else { return Ok(Box::new(socket)) };
+    let Some(tls) = &access.tls else { return Ok(Box::new(socket)) };
     let (config, name) = tls.config_and_name(address)?;
     let session = within(timeout, TlsConnector::from(config).connect(name, socket)).await?;
     Ok(Box::new(session.map_err(|error| describe_error(&explain(error)))?))

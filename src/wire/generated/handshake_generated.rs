@@ -372,6 +372,7 @@ impl<'a> ClientHelloReply<'a> {
   pub const VT_CORE: ::flatbuffers::VOffsetT = 10;
   pub const VT_SMP: ::flatbuffers::VOffsetT = 12;
   pub const VT_REFUSAL: ::flatbuffers::VOffsetT = 14;
+  pub const VT_ADMIN_PORT: ::flatbuffers::VOffsetT = 16;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -387,6 +388,7 @@ impl<'a> ClientHelloReply<'a> {
     builder.add_cluster(args.cluster);
     if let Some(x) = args.refusal { builder.add_refusal(x); }
     builder.add_protocol(args.protocol);
+    builder.add_admin_port(args.admin_port);
     builder.add_smp(args.smp);
     builder.add_core(args.core);
     builder.finish()
@@ -435,6 +437,13 @@ impl<'a> ClientHelloReply<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(ClientHelloReply::VT_REFUSAL, None)}
   }
+  #[inline]
+  pub fn admin_port(&self) -> u16 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u16>(ClientHelloReply::VT_ADMIN_PORT, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ClientHelloReply<'_> {
@@ -449,6 +458,7 @@ impl ::flatbuffers::Verifiable for ClientHelloReply<'_> {
      .visit_field::<u16>("core", Self::VT_CORE, false)?
      .visit_field::<u16>("smp", Self::VT_SMP, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("refusal", Self::VT_REFUSAL, false)?
+     .visit_field::<u16>("admin_port", Self::VT_ADMIN_PORT, false)?
      .finish();
     Ok(())
   }
@@ -460,6 +470,7 @@ pub struct ClientHelloReplyArgs<'a> {
     pub core: u16,
     pub smp: u16,
     pub refusal: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub admin_port: u16,
 }
 impl<'a> Default for ClientHelloReplyArgs<'a> {
   #[inline]
@@ -471,6 +482,7 @@ impl<'a> Default for ClientHelloReplyArgs<'a> {
       core: 0,
       smp: 0,
       refusal: None,
+      admin_port: 0,
     }
   }
 }
@@ -505,6 +517,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ClientHelloReplyBuilder<'a, '
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ClientHelloReply::VT_REFUSAL, refusal);
   }
   #[inline]
+  pub fn add_admin_port(&mut self, admin_port: u16) {
+    self.fbb_.push_slot::<u16>(ClientHelloReply::VT_ADMIN_PORT, admin_port, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ClientHelloReplyBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ClientHelloReplyBuilder {
@@ -528,6 +544,7 @@ impl ::core::fmt::Debug for ClientHelloReply<'_> {
       ds.field("core", &self.core());
       ds.field("smp", &self.smp());
       ds.field("refusal", &self.refusal());
+      ds.field("admin_port", &self.admin_port());
       ds.finish()
   }
 }

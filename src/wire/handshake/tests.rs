@@ -48,7 +48,15 @@ fn hellos_arrive_as_they_were_sent() {
         let buffer = encode_aligned(|out| reply.encode(out));
         assert_eq!(PeerHelloReply::parse(&sole_frame(&buffer)), Ok(reply.clone()));
 
-        let reply = ClientHelloReply { protocol, cluster, node, core, smp, refusal: reply.refusal };
+        let reply = ClientHelloReply {
+            protocol,
+            cluster,
+            node,
+            core,
+            smp,
+            refusal: reply.refusal,
+            admin_port: random.u16(..),
+        };
         let buffer = encode_aligned(|out| reply.encode(out));
         assert_eq!(ClientHelloReply::parse(&sole_frame(&buffer)), Ok(reply));
 
@@ -99,8 +107,15 @@ fn the_handshake_encoding_is_stable() {
         ..ClientHello::new(cluster, GroupId(5))
     };
     let refusal = Some("no".to_owned());
-    let to_client =
-        ClientHelloReply { protocol, cluster, node, core, smp: 4, refusal: refusal.clone() };
+    let to_client = ClientHelloReply {
+        protocol,
+        cluster,
+        node,
+        core,
+        smp: 4,
+        refusal: refusal.clone(),
+        admin_port: 0,
+    };
     let peer = PeerHello {
         protocol,
         cluster,

@@ -25,6 +25,7 @@ impl Gateways {
     pub(crate) fn start_gateway(&mut self, node: NodeId) {
         let info = self.cluster.map().nodes.iter().find(|info| info.id == node);
         let settings = Settings {
+            admin_port: 0,
             native_address: info.expect("a node of the cluster").client_address.clone(),
             seed: self.random.u64(..),
             wall_clock_offset_us: self.cluster.wall_offset(node),

@@ -111,7 +111,7 @@ fn maxmemory_refuses_at_once_where_no_slot_would_move() {
 #[test]
 fn a_pipeline_keeps_its_locks_while_it_waits_for_memory_and_is_told_of_memory() {
     let (small, [client]) = gathered(4, true, 4 << 20).with_clients_at([1]);
-    for (mut gateways, client) in [(small, client), at_maxmemory(4, true)] {
+    for (mut gateways, client) in std::iter::once((small, client)).chain([at_maxmemory(4, true)]) {
         assert!(gateways.cluster.map_of(NodeId(1)).owning_groups().len() > 1);
         let pipeline = |number| lines(0..10, |at| format!("SETRANGE {number}-{at} 19999 x"));
         let (millis, replies) = first_failure(&mut gateways, client, pipeline);

@@ -202,7 +202,8 @@ impl FakeCluster {
             state.core = ShardMap::core_of_group(hello.group, smp);
             let (protocol, cluster) = (PROTOCOL_VERSION, ClusterId(7));
             let (node, core, refusal) = (state.node, state.core, None);
-            return ClientHelloReply { protocol, cluster, node, core, smp, refusal }.encode(out);
+            return ClientHelloReply { protocol, cluster, node, core, smp, refusal, admin_port: 0 }
+                .encode(out);
         }
         let (node, core) = (state.node, state.core);
         let request = parse_request(frame).expect("a sound request");

@@ -39,6 +39,7 @@ fn gateway(initial_password_hash: Option<Digest>) -> Gateway {
     let settings = Settings {
         core: 0,
         core_count: 1,
+        admin_port: 0,
         native_address: "n1:1".to_owned(),
         listeners: vec![([127, 0, 0, 1], 1).into()],
         proxies_commands: true,
