@@ -178,7 +178,7 @@ fn write(options: &Options, cluster: &Nodes) -> Result<Vec<Second>, BenchError> 
     let load = writes(options, cluster);
     let mut seconds = Vec::new();
     let mut note = |progress: load::Progress| {
-        if !progress.warmup {
+        if progress.phase == load::Phase::Measuring {
             let p99_us = f64::from(u32::try_from(progress.p99_us).unwrap_or(u32::MAX));
             seconds.push(Second { end: Instant::now(), p99_us });
         }

@@ -1,5 +1,6 @@
 //! The clients that generate the benchmark's load.
 
+use sunstar_base::call::push_argument;
 use sunstar_base::{Sequence, SessionId, Time};
 use sunstar_client::blocking::Machine;
 use sunstar_client::core::{Core, Counters};
@@ -9,10 +10,15 @@ use sunstar_client::{
 use sunstar_history as history;
 use sunstar_wire::resp::{Reader, Token};
 
+use super::generator::Request;
 use super::options::LoadOptions;
+use super::template::NativeForm;
 
 /// A benchmark client for any protocol.
 pub(super) trait Client: Machine {
+    /// Whether a Redis command's reply comes inside a result, instead of being turned into one.
+    const WRAPS_REPLIES: bool;
+
     fn new(options: &LoadOptions, number: usize) -> Self;
 
     /// Returns whether the client knows which servers to send commands to.
@@ -24,8 +30,14 @@ pub(super) trait Client: Machine {
     /// Returns a permanent error, after which the client will never become ready.
     fn refusal(&self) -> Option<&str>;
 
-    /// Submits a command. Its result will carry `ticket`.
-    fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>);
+    /// Submits a command, whose result will carry `ticket`, or says why it cannot be sent. `buffer` is for encoding it.
+    fn submit(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        request: Request<'_>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), String>;
 
     fn take_ended(&mut self) -> Option<CommandResult<'_>>;
 
@@ -62,6 +74,7 @@ pub(super) enum CommandResult<'a> {
 }
 
 impl<'a> CommandResult<'a> {
+    #[inline]
     pub(super) fn from_reply(ticket: u64, reply: &'a [u8]) -> Self {
         let completed = |outcome| {
             Self::Completed(Completion { ticket, outcome, evidence: Evidence::default() })
@@ -69,8 +82,11 @@ impl<'a> CommandResult<'a> {
         let applied = |effect, number, value| {
             completed(Outcome::Applied(Applied { effect, number, value, place: Place::default() }))
         };
-        match Reader::new(reply).token() {
-            Ok(Token::Simple(_)) => applied(Effect::Done, 0, &[]),
+        if reply.starts_with(b"+") {
+            return applied(Effect::Done, 0, &[]);
+        }
+        let mut reader = Reader::new(reply);
+        match reader.token() {
             Ok(Token::Integer(number)) => applied(Effect::Done, number, &[]),
             Ok(Token::Bulk(value)) => applied(Effect::Done, 0, value),
             Ok(Token::Null | Token::NullArray) => applied(Effect::NotFound, 0, &[]),
@@ -78,9 +94,17 @@ impl<'a> CommandResult<'a> {
                 ticket,
                 message: str::from_utf8(error).unwrap_or("an unreadable error"),
             },
-            // An `UNCERTAIN` error (a gateway timeout) or an array, which no workload expects, counts as an unknown
-            // outcome.
-            _ => completed(Outcome::Unknown(Doubt::TimedOut)),
+            Ok(Token::Error(_)) | Err(_) => completed(Outcome::Unknown(Doubt::TimedOut)),
+            Ok(
+                Token::Array(count)
+                | Token::Set(count)
+                | Token::Map(count)
+                | Token::Pairs(count)
+                | Token::NestedMap(count),
+            ) if (0..count).all(|_| matches!(reader.token(), Ok(Token::Null))) => {
+                applied(Effect::NotFound, 0, &[])
+            }
+            Ok(_) => applied(Effect::Done, 0, &[]),
         }
     }
 
@@ -103,7 +127,36 @@ impl<'a> CommandResult<'a> {
     }
 }
 
+/// Returns a request as the native protocol has it, unless it is a call there.
+#[inline]
+pub(super) fn plain_command(request: Request<'_>) -> Option<Command<'_>> {
+    let key = request.key()?;
+    Some(match request.template.native_form? {
+        NativeForm::Get => Command::Get { key },
+        NativeForm::Put => Command::Put { key, value: request.word(2) },
+        NativeForm::Append => Command::Append { key, value: request.word(2) },
+        NativeForm::Delete => Command::Delete { key },
+        NativeForm::Call | NativeForm::Script => return None,
+    })
+}
+
+fn call<'a>(request: Request<'a>, call: &'a mut Vec<u8>) -> Command<'a> {
+    let (reads, mut words) = (request.template.is_read, request.words());
+    call.clear();
+    if request.template.native_form == Some(NativeForm::Script) {
+        words.next();
+        let name = if reads { "RUN_RO" } else { "RUN" };
+        for word in [name, "", "", ""] {
+            push_argument(call, word.as_bytes());
+        }
+    }
+    words.for_each(|it| push_argument(call, it));
+    Command::Call { key: request.key().expect("it has a native form"), call, reads }
+}
+
 impl Client for Core {
+    const WRAPS_REPLIES: bool = true;
+
     fn new(options: &LoadOptions, number: usize) -> Self {
         let seed = options.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
         let mut core = Self::new(&options.targets, Options { seed, ..options.client_options });
@@ -123,8 +176,15 @@ impl Client for Core {
         self.refusal()
     }
 
-    fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>) {
-        self.submit(now, ticket, command).expect("keys and values are within the limits");
+    fn submit(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        request: Request<'_>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let command = plain_command(request).unwrap_or_else(|| call(request, buffer));
+        self.submit(now, ticket, command).map_err(|error| error.to_string())
     }
 
     fn take_ended(&mut self) -> Option<CommandResult<'_>> {

@@ -1,135 +1,257 @@
-//! Generates the workload's sequence of commands.
+//! Draws the commands of a load, and fills in their placeholders.
 
-use sunstar_client::{Applied, Command};
+use std::ops::Range;
 
-use super::data_types::{CommandArgs, CommandKind, DataTypeWorkload};
-use super::keys::{KEY_SIZE, Keys, STRING_KEY_PREFIX};
-use super::options::{LoadOptions, Protocol, Workload};
+use sunstar_base::Slot;
+use sunstar_base::collections::VecMap;
+use sunstar_wire::resp::{Protocol, Writer};
 
-/// A seeded generator of benchmark commands.
+use super::keys::{Keys, digits};
+use super::options::LoadOptions;
+use super::template::{Piece, Template};
+use super::workload::Mix;
+
+/// A seeded generator of commands.
 #[derive(Debug)]
-pub(super) struct CommandGenerator {
-    workload: Workload,
-    read_percent: u32,
-    /// If set, gets and puts are replaced by reads and writes of this data type.
-    data_type_workload: Option<DataTypeWorkload>,
-    is_native_protocol: bool,
-    /// A reusable buffer for encoding a Redis command.
-    buffer: Vec<u8>,
-    keys: Keys,
+pub(super) struct Generator<'a> {
+    mix: &'a Mix,
+    keys: &'a Keys,
+    /// The sum of the weights up to and including each template.
+    weight_sums: Vec<u64>,
+    elements: u32,
+    value_sizes: (usize, usize),
     random: fastrand::Rng,
-    value_size: usize,
-    /// Random bytes that values are sliced from, so that values differ without being generated individually.
-    value_pool: Vec<u8>,
-    /// The keys whose values have grown too long and must be emptied or trimmed.
-    keys_to_shrink: Vec<u64>,
+    /// Random text from which values are cut, and after `pool_bytes` the other words of the last command.
+    bytes: Vec<u8>,
+    pool_bytes: usize,
+    /// Where the words of the last command are in `bytes`, except those without a placeholder.
+    ranges: Vec<Range<usize>>,
+    /// The second and later keys of the last command, by their placeholders' numbers.
+    other_keys: Vec<(u8, u64)>,
+    keys_to_trim: Vec<u64>,
 }
 
-/// The key, operation and value of one generated command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct CommandPlan {
-    pub(super) key_index: u64,
-    pub(super) kind: CommandKind,
-    /// The value's offset in `CommandGenerator::value_pool`.
-    value_offset: usize,
-    element_index: u32,
+/// A command before its values are drawn.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Plan {
+    pub(super) template: usize,
+    key: u64,
+    /// `None` leaves it to chance.
+    element: Option<u32>,
 }
 
-/// The length at which an appended value is reset to empty, so that the append workload cannot exhaust memory.
-const VALUE_BYTES_MAX: i64 = 1024;
+/// A command with all its words.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request<'a> {
+    pub(super) template: &'a Template,
+    bytes: &'a [u8],
+    ranges: &'a [Range<usize>],
+}
 
-const DISTINCT_VALUES: usize = 251;
+/// The number of places at which a value may begin. The pool stays in the CPU's cache.
+const VALUE_OFFSETS: usize = 16 << 10;
 
-impl CommandGenerator {
-    pub(super) fn new(options: &LoadOptions, data_type_workload: Option<DataTypeWorkload>) -> Self {
-        let mut random = fastrand::Rng::with_seed(options.seed);
-        let length = options.value_size + DISTINCT_VALUES;
-        let prefix = data_type_workload.map_or(STRING_KEY_PREFIX, DataTypeWorkload::key_prefix);
-        Self {
-            workload: options.workload,
-            read_percent: options.read_percent,
-            data_type_workload,
-            is_native_protocol: options.protocol == Protocol::Native,
-            buffer: Vec::new(),
-            keys: Keys::new(prefix, options.key_count, options.distribution, &options.slot_ranges),
-            value_size: options.value_size,
-            value_pool: (0..length).map(|_| random.alphanumeric() as u8).collect(),
-            random,
-            keys_to_shrink: Vec::new(),
-        }
-    }
+/// The length of the random start that makes values differ.
+const STAMP_BYTES: usize = 8;
 
-    pub(super) fn plan_next_command(&mut self) -> CommandPlan {
-        if let Some(key_index) = self.keys_to_shrink.pop() {
-            let kind = CommandKind::ShrinkValue;
-            return CommandPlan { key_index, kind, value_offset: 0, element_index: 0 };
-        }
-        let kind = match self.workload {
-            Workload::Append => CommandKind::Append,
-            Workload::Get => CommandKind::Get,
-            Workload::Mixed if self.random.u32(0..100) < self.read_percent => CommandKind::Get,
-            Workload::Put | Workload::Mixed => CommandKind::Put,
+/// `__random__` is below this.
+const RANDOM_END: u32 = 1_000_000_000;
+
+impl<'a> Generator<'a> {
+    /// Each `stream` has other commands.
+    pub(super) fn new(options: &LoadOptions, mix: &'a Mix, keys: &'a Keys, stream: usize) -> Self {
+        let mut random = fastrand::Rng::with_seed(options.seed ^ (stream as u64) << 40);
+        let value_sizes = (options.value_size, options.value_size.max(options.value_size_max));
+        let pool_bytes = value_sizes.1 + VALUE_OFFSETS + STAMP_BYTES;
+        let add = |sum: &mut u64, it: &Template| {
+            *sum += u64::from(it.weight);
+            Some(*sum)
         };
-        let value_offset = self.random.usize(0..DISTINCT_VALUES);
-        let key_index = self.keys.random_index(&mut self.random);
-        CommandPlan { key_index, kind, value_offset, element_index: self.random_element() }
-    }
-
-    pub(super) fn preload_write_count(&self) -> u64 {
-        let writes_per_key =
-            self.data_type_workload.map_or(1, DataTypeWorkload::preload_writes_per_key);
-        self.keys.count().saturating_mul(writes_per_key)
-    }
-
-    pub(super) fn plan_preload_write(&mut self, number: u64) -> CommandPlan {
-        let (key_index, element_index) = (number % self.keys.count(), number / self.keys.count());
-        // With a Redis data type, use an even `value_offset`: an odd one makes the set workload send `SREM`.
-        let value_offset =
-            self.random.usize(0..DISTINCT_VALUES) & !usize::from(self.data_type_workload.is_some());
-        let element_index = element_index.try_into().expect("below `elements_per_key`");
-        let appends = self.workload == Workload::Append;
-        let kind = if appends { CommandKind::ShrinkValue } else { CommandKind::Put };
-        CommandPlan { key_index, kind, value_offset, element_index }
-    }
-
-    fn random_element(&mut self) -> u32 {
-        self.data_type_workload.map_or(0, |it| self.random.u32(0..it.elements_per_key))
-    }
-
-    /// Builds the command that `choice` describes, and passes it to `submit`.
-    pub(super) fn build_and_submit<R>(
-        &mut self,
-        choice: CommandPlan,
-        submit: impl FnOnce(Command<'_>) -> R,
-    ) -> R {
-        let key: &[u8; KEY_SIZE] = &self.keys.key(choice.key_index);
-        let value = &self.value_pool[choice.value_offset..choice.value_offset + self.value_size];
-        if let Some(typed) = self.data_type_workload {
-            let CommandPlan { kind, element_index, value_offset: score, .. } = choice;
-            let operands = CommandArgs { key, value, element_index, score };
-            self.buffer.clear();
-            typed.encode_command(kind, self.is_native_protocol, &operands, &mut self.buffer);
-            let reads = kind == CommandKind::Get;
-            return submit(Command::Call { key, call: &self.buffer, reads });
+        Self {
+            mix,
+            keys,
+            weight_sums: mix.templates.iter().scan(0, add).collect(),
+            elements: options.elements,
+            value_sizes,
+            bytes: (0..pool_bytes).map(|_| random.alphanumeric() as u8).collect(),
+            random,
+            pool_bytes,
+            ranges: Vec::new(),
+            other_keys: Vec::new(),
+            keys_to_trim: Vec::new(),
         }
-        submit(match choice.kind {
-            CommandKind::Get => Command::Get { key },
-            CommandKind::Put => Command::Put { key, value },
-            CommandKind::Append => Command::Append { key, value },
-            CommandKind::ShrinkValue => Command::Put { key, value: &[] },
+    }
+
+    pub(super) fn draw(&mut self) -> Plan {
+        if let Some((key, (template, _))) = self.keys_to_trim.pop().zip(self.mix.trim) {
+            return Plan { template, key, element: None };
+        }
+        let ticket = self.random.u64(..self.weight_sums[self.weight_sums.len() - 1]);
+        let template = self.weight_sums.partition_point(|&sum| sum <= ticket);
+        Plan { template, key: self.keys.random_index(&mut self.random), element: None }
+    }
+
+    /// Returns the command with this `number` of a walk that sends each of `templates` for each key and element.
+    pub(super) fn walk(&self, templates: &[usize], number: u64) -> Plan {
+        let (key, round, count) =
+            (number % self.keys.count(), number / self.keys.count(), templates.len() as u64);
+        let position = usize::try_from(round % count).expect("below a length");
+        Plan { template: templates[position], key, element: (round / count).try_into().ok() }
+    }
+
+    pub(super) fn build(&mut self, plan: Plan) -> Request<'_> {
+        let template = &self.mix.templates[plan.template];
+        self.bytes.truncate(self.pool_bytes);
+        self.ranges.clear();
+        self.other_keys.clear();
+        for word in &template.words {
+            let start = self.bytes.len();
+            let range = match &word[..] {
+                [Piece::Text(_)] => 0..0,
+                [Piece::Value] => self.draw_value(),
+                [Piece::Key(0)] => {
+                    self.bytes.extend_from_slice(&self.keys.name(plan.key));
+                    start..self.bytes.len()
+                }
+                pieces => {
+                    for piece in pieces {
+                        self.push(piece, plan);
+                    }
+                    start..self.bytes.len()
+                }
+            };
+            self.ranges.push(range);
+        }
+        Request { template, bytes: &self.bytes, ranges: &self.ranges }
+    }
+
+    fn push(&mut self, piece: &Piece, plan: Plan) {
+        let number = match *piece {
+            Piece::Text(ref text) => return self.bytes.extend_from_slice(text),
+            Piece::Key(number) => {
+                let key = if number == 0 { plan.key } else { self.other_key(number) };
+                return self.bytes.extend_from_slice(&self.keys.name(key));
+            }
+            Piece::Value => {
+                let value = self.draw_value();
+                return self.bytes.extend_from_within(value);
+            }
+            Piece::Element => plan.element.unwrap_or_else(|| self.random.u32(..self.elements)),
+            Piece::Random => self.random.u32(..RANDOM_END),
+        };
+        self.bytes.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    }
+
+    fn other_key(&mut self, number: u8) -> u64 {
+        let known = self.other_keys.iter().find(|it| it.0 == number).map(|it| it.1);
+        known.unwrap_or_else(|| {
+            let key = self.keys.random_index(&mut self.random);
+            self.other_keys.push((number, key));
+            key
         })
     }
 
-    /// Schedules a key for shrinking if the reply shows that its value is too long.
-    pub(super) fn handle_reply(&mut self, choice: CommandPlan, applied: &Applied<'_>) {
-        let is_too_long = match (self.data_type_workload, choice.kind) {
-            (Some(type_workload), CommandKind::Put) => {
-                type_workload.needs_list_trim(applied.number)
-            }
-            (_, kind) => kind == CommandKind::Append && applied.number > VALUE_BYTES_MAX,
-        };
-        if is_too_long {
-            self.keys_to_shrink.push(choice.key_index);
+    #[inline]
+    fn draw_value(&mut self) -> Range<usize> {
+        let (least, most) = self.value_sizes;
+        let size = if least == most { least } else { self.random.usize(least..=most) };
+        let random = self.random.u64(..);
+        let start = (random >> 48) as usize % VALUE_OFFSETS;
+        self.bytes[start..][..STAMP_BYTES].copy_from_slice(&digits(random));
+        start..start + size
+    }
+
+    /// Plans to trim a key if a write has replied with too great a `length`.
+    pub(super) fn note_length(&mut self, plan: Plan, length: i64) {
+        if plan.template == 0 && self.mix.trim.is_some_and(|(_, length_max)| length > length_max) {
+            self.keys_to_trim.push(plan.key);
         }
+    }
+
+    /// Returns the slot that a sample of the commands uses most, and its share of them.
+    pub(super) fn hottest_slot(mut self) -> (Slot, f64) {
+        const SAMPLES: u32 = 2_000;
+        let mut counts = VecMap::<Slot, u32>::new();
+        for _ in 0..SAMPLES {
+            let plan = self.draw();
+            if let Some(key) = self.build(plan).key() {
+                *counts.entry(Slot::of_key(key)).or_default() += 1;
+            }
+        }
+        let (slot, count) = counts.into_iter().max_by_key(|it| it.1).unwrap_or_default();
+        (slot, f64::from(count) / f64::from(SAMPLES))
+    }
+}
+
+impl<'a> Request<'a> {
+    #[inline]
+    pub(super) fn word(self, position: usize) -> &'a [u8] {
+        match &self.template.words[position][..] {
+            [Piece::Text(text)] => text,
+            _ => &self.bytes[self.ranges[position].clone()],
+        }
+    }
+
+    #[inline]
+    pub(super) fn words(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
+        (0..self.ranges.len()).map(move |position| self.word(position))
+    }
+
+    /// Appends the command in Redis' protocol.
+    #[inline]
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        let (head, count) = &self.template.head;
+        out.extend_from_slice(head);
+        let mut writer = Writer::new(out, Protocol::Resp2);
+        (*count..self.ranges.len()).for_each(|position| writer.bulk(self.word(position)));
+    }
+
+    #[inline]
+    pub(super) fn key(self) -> Option<&'a [u8]> {
+        self.template.key_position.map(|position| self.word(position))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn generate(commands: &[&str], count: usize) -> (Vec<Vec<String>>, f64) {
+        let options = LoadOptions {
+            protocol: crate::Protocol::Resp,
+            commands: commands.iter().map(|&it| it.to_owned()).collect(),
+            value_size_max: 20,
+            ..LoadOptions::default()
+        };
+        let mix = Mix::new(&options).unwrap();
+        let keys = Keys::new(&options, mix.key_letter);
+        let mut generator = Generator::new(&options, &mix, &keys, 0);
+        let mut next = |_| {
+            let plan = generator.draw();
+            generator.build(plan).words().map(|it| String::from_utf8_lossy(it).into()).collect()
+        };
+        ((0..count).map(&mut next).collect(), generator.hottest_slot().1)
+    }
+
+    #[test]
+    fn commands_follow_their_weights() {
+        let (all, hottest) = generate(&["3 GET __key__", "INCR fixed", "0 SET __key__ 1"], 8_000);
+        let count = |name| all.iter().filter(|it| it[0] == name).count();
+        assert!((5_800..6_200).contains(&count("GET")) && count("SET") == 0);
+        assert!((0.2..0.3).contains(&hottest), "{hottest}");
+    }
+
+    #[test]
+    fn a_placeholder_names_one_key_in_a_command_and_values_differ() {
+        let line = "MSET __key__ __value__ {__key2__}a <__value__> {__key2__}b __key__";
+        let (all, _) = generate(&[line], 50_000);
+        assert!(all.iter().all(|it| it[1] == it[6] && it[3][..18] == it[5][..18]));
+        assert!(all.iter().filter(|it| it[3].contains(&it[1])).count() < 10);
+        assert_eq!(all.iter().map(|it| &it[2]).collect::<BTreeSet<_>>().len(), all.len());
+        assert!(
+            all.iter().map(|it| it[4].len() - 2).collect::<BTreeSet<_>>().into_iter().eq(16..=20)
+        );
     }
 }

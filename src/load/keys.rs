@@ -2,7 +2,8 @@
 
 use clap::ValueEnum;
 use sunstar_base::Slot;
-use sunstar_base::slot_runs::Run;
+
+use super::options::LoadOptions;
 
 /// The probability distribution with which keys are chosen. The variants' comments are the help of `--distribution`.
 ///
@@ -15,70 +16,70 @@ pub enum Distribution {
     Zipfian,
 }
 
-/// The benchmark's key set and its access distribution.
+/// The keys of a load, and how often each is used.
+///
+/// A name is `load`, a letter for the type, a code for the key set, and the key's number. The code keeps it from being a name
+/// that anybody else has chosen.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     count: u64,
     distribution: Distribution,
-    /// With `--slots`, the numeric suffix of each key. Otherwise empty, and a key's suffix is its index.
+    /// With `--slots`, the number of each key. Otherwise empty, and a key's number is its index.
     key_numbers: Vec<u64>,
-    prefix: KeyNamePrefix,
+    /// The start of every name.
+    prefix: [u8; 8],
+    /// The last digit of the code, above the bits of a key's number.
+    number_base: u64,
 }
 
-pub(super) const KEY_SIZE: usize = 16;
-
-/// The fixed start of a key name. The rest of the name is decimal digits.
-pub(super) type KeyNamePrefix = &'static [u8; 5];
-
-pub(super) const STRING_KEY_PREFIX: KeyNamePrefix = b"load-";
+const NUMBER_BITS: u32 = 42;
 
 impl Keys {
-    /// Creates a set of `count` keys that hash to `slots`, or to any slot if `slots` is empty.
-    pub(super) fn new(
-        prefix: KeyNamePrefix,
-        count: u64,
-        distribution: Distribution,
-        slots: &[Run],
-    ) -> Self {
-        let mut key_numbers = Vec::new();
+    pub(super) fn new(options: &LoadOptions, letter: u8) -> Self {
+        let LoadOptions { key_count: count, distribution, slot_ranges: ref slots, .. } = *options;
+        let code = fnv(options.key_set.bytes());
+        let mut prefix = digits(code);
+        prefix[..5].copy_from_slice(&[b'l', b'o', b'a', b'd', letter]);
+        let number_base = code >> 58 << NUMBER_BITS;
+        let mut keys = Self { count, distribution, key_numbers: Vec::new(), prefix, number_base };
         if !slots.is_empty() {
-            let is_wanted = |suffix: &u64| {
-                let slot = Slot::of_key(&format_key(prefix, *suffix)).number();
+            let is_wanted = |number: &u64| {
+                let slot = Slot::of_key(&keys.name(*number)).number();
                 slots.iter().any(|&(first, last)| (first..=last).contains(&slot))
             };
             let count = usize::try_from(count).expect("checked with the options");
-            key_numbers = (0..).filter(is_wanted).take(count).collect();
+            keys.key_numbers = (0..).filter(is_wanted).take(count).collect();
         }
-        Self { count, distribution, key_numbers, prefix }
+        keys
     }
 
     pub(super) const fn count(&self) -> u64 {
         self.count
     }
 
-    pub(super) fn key(&self, number: u64) -> [u8; KEY_SIZE] {
-        let listed = usize::try_from(number).ok().and_then(|number| self.key_numbers.get(number));
-        format_key(self.prefix, listed.copied().unwrap_or(number))
+    #[inline]
+    pub(super) fn name(&self, index: u64) -> [u8; 16] {
+        let listed = usize::try_from(index).ok().and_then(|index| self.key_numbers.get(index));
+        let halves = [self.prefix, digits(self.number_base | listed.copied().unwrap_or(index))];
+        halves.as_flattened().try_into().expect("twice eight")
     }
 
     pub(super) fn random_index(&self, random: &mut fastrand::Rng) -> u64 {
         match self.distribution {
             Distribution::Uniform => random.u64(0..self.count),
-            Distribution::Zipfian => scatter_zipf_rank(zipfian_rank(random.f64())) % self.count,
+            Distribution::Zipfian => fnv(zipfian_rank(random.f64()).to_le_bytes()) % self.count,
         }
     }
 }
 
-/// Builds a key from `prefix` and the zero-padded `number`.
-fn format_key(prefix: KeyNamePrefix, number: u64) -> [u8; KEY_SIZE] {
-    let mut bytes = [b'0'; KEY_SIZE];
-    bytes[..prefix.len()].copy_from_slice(prefix);
-    let mut rest = number;
-    for digit in bytes[prefix.len()..].iter_mut().rev() {
-        *digit = b'0' + u8::try_from(rest % 10).expect("a digit");
-        rest /= 10;
-    }
-    bytes
+/// Returns the last eight digits of `number` in base 64. None of them means anything in a pattern or a `{tag}`.
+#[inline]
+pub(super) fn digits(number: u64) -> [u8; 8] {
+    const DIGITS: &[u8; 64] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ._";
+    // Put together in a register: bytes that are stored one by one are slow to read as a word.
+    let digit =
+        |place: u32| u64::from(DIGITS[(number >> (6 * place) & 63) as usize]) << (8 * place);
+    (0..8).map(digit).sum::<u64>().to_be_bytes()
 }
 
 /// The exponent of the Zipfian distribution, as in YCSB.
@@ -114,12 +115,12 @@ fn zipfian_rank(uniform: f64) -> u64 {
     rank
 }
 
-/// Hashes a rank with FNV-1a, as YCSB does, to scatter the hot keys.
-fn scatter_zipf_rank(rank: u64) -> u64 {
+/// Hashes with FNV-1a, with which YCSB scatters the hot keys.
+fn fnv(bytes: impl IntoIterator<Item = u8>) -> u64 {
     const FNV_OFFSET_BASIS: u64 = 0xCBF2_9CE4_8422_2325;
     const FNV_PRIME: u64 = 0x0100_0000_01B3;
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
-    rank.to_le_bytes().into_iter().fold(FNV_OFFSET_BASIS, step)
+    bytes.into_iter().fold(FNV_OFFSET_BASIS, step)
 }
 
 #[cfg(test)]
@@ -128,18 +129,27 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn keys_have_their_size_and_differ() {
-        let keys = Keys::new(STRING_KEY_PREFIX, 100_000_000_000, Distribution::Uniform, &[]);
-        assert_eq!(&keys.key(0), b"load-00000000000");
-        assert_eq!(&keys.key(98_765_432_109), b"load-98765432109");
+    fn keys(key_count: u64, distribution: Distribution) -> Keys {
+        Keys::new(&LoadOptions { key_count, distribution, ..LoadOptions::default() }, b'-')
     }
 
     #[test]
-    fn keys_are_distinct_and_within_the_chosen_slots() {
-        let keys =
-            Keys::new(STRING_KEY_PREFIX, 1_000, Distribution::Uniform, &[(5, 9), (16_383, 16_383)]);
-        let all: BTreeSet<_> = (0..1_000).map(|number| keys.key(number)).collect();
+    fn keys_differ_by_number_and_key_set() {
+        let keys = keys(100_000_000_000, Distribution::Uniform);
+        let options = LoadOptions { key_set: "other".to_owned(), ..LoadOptions::default() };
+        let names = [0, 1 << 36, 99_999_999_999].map(|it| keys.name(it));
+        let names: BTreeSet<_> =
+            names.into_iter().chain([Keys::new(&options, b'-').name(0)]).collect();
+        assert!(names.len() == 4 && names.iter().all(|it| it.starts_with(b"load-")));
+        assert!(!names.contains(b"load-00000000000"));
+    }
+
+    #[test]
+    fn keys_stay_in_the_chosen_slots() {
+        let slot_ranges = vec![(5, 9), (16_383, 16_383)];
+        let options = LoadOptions { key_count: 1_000, slot_ranges, ..LoadOptions::default() };
+        let keys = Keys::new(&options, b'-');
+        let all: BTreeSet<_> = (0..1_000).map(|number| keys.name(number)).collect();
         assert_eq!(all.len(), 1_000);
         let slots: BTreeSet<_> = all.iter().map(|key| Slot::of_key(key).number()).collect();
         assert_eq!(slots, BTreeSet::from([5, 6, 7, 8, 9, 16_383]));
@@ -147,7 +157,7 @@ mod tests {
 
     #[test]
     fn zipfian_frequencies_match_ycsb() {
-        let keys = Keys::new(STRING_KEY_PREFIX, 1_000, Distribution::Zipfian, &[]);
+        let keys = keys(1_000, Distribution::Zipfian);
         let mut random = fastrand::Rng::with_seed(1);
         let mut counts = BTreeMap::new();
         let draws = 200_000;
@@ -164,7 +174,7 @@ mod tests {
 
     #[test]
     fn uniform_distribution_is_even() {
-        let keys = Keys::new(STRING_KEY_PREFIX, 10, Distribution::Uniform, &[]);
+        let keys = keys(10, Distribution::Uniform);
         let mut random = fastrand::Rng::with_seed(1);
         let mut counts = [0_u32; 10];
         for _ in 0..100_000 {

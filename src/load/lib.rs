@@ -1,6 +1,6 @@
 //! The load engine: generates load on a cluster and measures throughput and latency.
 //!
-//! One thread drives any number of clients over one epoll instance. Each has sessions and sockets of its
+//! Each thread drives any number of clients over one epoll instance. A client has sessions and sockets of its
 //! own (`--connections`). They speak our protocol, or Redis' (`--protocol`): then any server of that
 //! protocol can be loaded in the same way, for comparison.
 //!
@@ -11,35 +11,45 @@
 //!   Latency": coordinated omission).
 //!
 //! Every command that starts within the measured period is awaited and counted.
+//!
+//! ```text
+//! command_line ─▶ sweep, verdict ─▶ runner ─▶ an engine for each thread ─▶ client, resp
+//!                                     └─▶ report, nodes, limit    └─▶ schedule, generator ─▶ workload ─▶ template
+//! ```
 
+mod arguments;
 mod chart;
 mod client;
 pub mod command_line;
-mod data_types;
 mod engine;
 mod generator;
+mod interval_log;
 mod keys;
+mod limit;
+mod nodes;
 mod options;
 pub mod parsers;
 mod recorder;
 mod report;
 mod resp;
+mod runner;
+mod schedule;
 mod sweep;
+mod tally;
+mod template;
 #[cfg(test)]
 mod tests;
+mod verdict;
+mod workload;
 
-use sunstar_base::{Micros, Time};
-use sunstar_client::core::Core;
-
-use client::Client;
-use data_types::DataTypeWorkload;
-use engine::BenchmarkRunner;
-use resp::RespClient;
+use runner::Runner;
 
 pub use keys::Distribution;
-pub use options::{CONNECTIONS_MAX, IN_FLIGHT_MAX, LoadError, LoadOptions, Protocol, Workload};
-pub use report::{Progress, Report};
+pub use limit::{Limit, LimitKind};
+pub use options::{CONNECTIONS_MAX, HttpGet, IN_FLIGHT_MAX, LoadError, LoadOptions, Protocol};
+pub use report::{CommandReport, Phase, Progress, Report};
 pub use sunstar_cli::{access, byte_size, ports};
+pub use workload::Workload;
 
 /// Runs the benchmark described by `options`; `progress` is called about once a second.
 ///
@@ -61,50 +71,18 @@ pub fn run_while(
     options: &LoadOptions,
     keep_running: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
-    run_with_data_type(options, None, keep_running)
+    let mut observer = |progress: Option<Progress>| progress.is_none_or(&mut *keep_running);
+    Runner::with(options, |runner| runner.measure(options.rate, &mut observer))?
 }
 
-/// Like `run_while`. If `type_workload` is given, its Redis commands replace the gets and puts.
-fn run_with_data_type(
+/// Deletes every key that a load with these options can make, while `keep_running` returns true.
+///
+/// # Errors
+/// Why some keys may be left.
+pub fn remove_keys(
     options: &LoadOptions,
-    type_workload: Option<DataTypeWorkload>,
-    keep_running: &mut dyn FnMut(Progress) -> bool,
-) -> Result<Report, LoadError> {
-    options.check()?;
-    let run = match options.protocol {
-        Protocol::Native => run_with_client::<Core>,
-        Protocol::Resp | Protocol::RespCluster => run_with_client::<RespClient>,
-    };
-    run(options, type_workload, keep_running)
-}
-
-fn run_with_client<C: Client>(
-    options: &LoadOptions,
-    type_workload: Option<DataTypeWorkload>,
-    keep_running: &mut dyn FnMut(Progress) -> bool,
-) -> Result<Report, LoadError> {
-    let mut engine = BenchmarkRunner::<C>::connect(options, type_workload)?;
-    if options.writes_keys_first() {
-        engine.preload();
-    }
-    engine.run_benchmark(keep_running)
-}
-
-/// CPU time that this process has used, user and system.
-fn process_cpu_time() -> Micros {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    std::time::Duration::try_from(time).expect("CPU time is not negative").into()
-}
-
-#[expect(clippy::cast_precision_loss, reason = "microseconds of a load fit 52 bits")]
-fn to_seconds(span: Micros) -> f64 {
-    span.0 as f64 / 1e6
-}
-
-/// The longest that the engine sleeps, so that it reports progress every second.
-const SLEEP_MAX: Micros = Micros::from_millis(200);
-
-/// Returns the time from `now` to `until`, capped at `SLEEP_MAX`.
-fn capped_sleep_time(now: Time, until: Time) -> Micros {
-    until.since(now).min(SLEEP_MAX)
+    keep_running: &mut dyn FnMut() -> bool,
+) -> Result<(), String> {
+    Runner::with(options, |runner| runner.remove_keys(&mut |_| keep_running()))
+        .map_err(|error| error.to_string())?
 }

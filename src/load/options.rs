@@ -9,6 +9,7 @@ use sunstar_base::slot_runs;
 use sunstar_client::{Access, Options};
 
 use super::keys::Distribution;
+use super::workload::Workload;
 
 /// The benchmark's options. `LoadOptions::default()` with `targets` set is a valid configuration.
 #[derive(Clone, Debug)]
@@ -19,8 +20,14 @@ pub struct LoadOptions {
     pub protocol: Protocol,
     /// The kind of commands to send.
     pub workload: Workload,
-    /// The percentage of reads in `Workload::Mixed`.
+    /// The user's own commands, in the format of `--command`. If there are any, they replace the `workload`.
+    pub commands: Vec<String>,
+    /// The percentage of reads, unless the workload has a fixed one.
     pub read_percent: u32,
+    /// The number of elements that a collection grows to.
+    pub elements: u32,
+    /// The number of threads, among which the clients are divided.
+    pub threads: usize,
     /// The number of clients, each with its own sessions and sockets.
     pub connections: usize,
     /// The maximum total number of commands in flight, divided evenly among the clients.
@@ -33,12 +40,16 @@ pub struct LoadOptions {
     pub rate: Option<u64>,
     /// The number of distinct keys.
     pub key_count: u64,
+    /// Loads with different names use different keys.
+    pub key_set: String,
     /// Restricts keys to these inclusive slot ranges. Empty means all slots.
     pub slot_ranges: Vec<slot_runs::Run>,
     /// The probability distribution with which keys are chosen.
     pub distribution: Distribution,
     /// Bytes of each value written, or appended.
     pub value_size: usize,
+    /// If greater than `value_size`, each value has a random size from that to this.
+    pub value_size_max: usize,
     /// Whether to write every key before a workload that reads. Otherwise reads may miss.
     pub preload: bool,
     /// The random seed. The same seed generates the same commands.
@@ -46,11 +57,20 @@ pub struct LoadOptions {
     /// Where to write a record of every command, for `sunstar-check`. Without `preload`, the keys must not
     /// exist before.
     pub history_path: Option<PathBuf>,
+    /// Where to write each second's latencies, as an interval log of `HdrHistogram`.
+    pub interval_log_path: Option<PathBuf>,
+    /// The nodes' admin ports. Without any, the nodes are asked for them.
+    pub admin_addresses: Vec<String>,
+    /// How to call an admin port. Without it, no metrics are read.
+    pub http_get: Option<HttpGet>,
     /// The clients' options, such as timeouts.
     pub client_options: Options,
     /// The clients' credentials and TLS settings.
     pub auth_and_tls: Access,
 }
+
+/// Fetches a path (the second text) from an address, and returns the body of a successful response.
+pub type HttpGet = fn(&Access, &str, &str) -> Option<Vec<u8>>;
 
 /// The maximum number of keys with `--slots`, because matching keys are precomputed and kept in memory.
 const FILTERED_KEYS_MAX: usize = 10_000_000;
@@ -73,19 +93,6 @@ pub enum Protocol {
     RespCluster,
 }
 
-/// The kind of commands that the benchmark sends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Workload {
-    /// Sets whole values.
-    Put,
-    /// Appends; a value that has grown past 1 KiB is emptied by a put.
-    Append,
-    /// Reads values.
-    Get,
-    /// A mix of gets and puts.
-    Mixed,
-}
-
 /// An error that prevented the benchmark from running or completing.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
@@ -102,13 +109,23 @@ pub enum LoadError {
         /// A description of the valid range.
         remedy: &'static str,
     },
-    /// The operating system could not set up socket polling.
-    #[error("cannot wait for sockets: {0} (is the limit of open files reached?)")]
-    PollSetup(#[from] std::io::Error),
-    /// The history file could not be written completely, so it is unusable.
-    #[error("cannot write the history {}: {cause}", path.display())]
-    HistoryWrite {
-        /// The path of the history file.
+    /// One of the user's commands cannot be sent.
+    #[error("--command {line:?}: {cause}")]
+    Command {
+        /// The command as it was given.
+        line: String,
+        /// What is wrong, and the remedy.
+        cause: String,
+    },
+    /// The operating system has refused a thread or its epoll instance.
+    #[error("cannot start a thread: {0} (is the limit of open files or of threads reached?)")]
+    Setup(#[from] std::io::Error),
+    /// A file could not be written completely, so it is unusable.
+    #[error("cannot write the {what} {}: {cause}", path.display())]
+    Write {
+        /// The kind of file.
+        what: &'static str,
+        /// The path of the file.
         path: PathBuf,
         /// The underlying I/O error.
         cause: std::io::Error,
@@ -140,19 +157,27 @@ impl Default for LoadOptions {
             targets: Vec::new(),
             protocol: Protocol::Native,
             workload: Workload::Put,
+            commands: Vec::new(),
             read_percent: 50,
+            elements: 16,
+            threads: 1,
             connections: 4,
             in_flight: 256,
             duration: Micros::from_secs(10),
             warmup: Micros(0),
             rate: None,
             key_count: 100_000,
+            key_set: String::new(),
             slot_ranges: Vec::new(),
             distribution: Distribution::Uniform,
             value_size: 16,
+            value_size_max: 0,
             preload: true,
             seed: 1,
             history_path: None,
+            interval_log_path: None,
+            admin_addresses: Vec::new(),
+            http_get: None,
             client_options: Options::default(),
             auth_and_tls: Access::default(),
         }
@@ -205,10 +230,13 @@ impl LoadOptions {
         let percent = self.read_percent as usize;
         within("--read-percent", percent, 0, 100, "it is 0 to 100")?;
         within("--connections", self.connections, 1, CONNECTIONS_MAX, "it is 1 to 10000")?;
+        within("--threads", self.threads, 1, self.connections, "each needs one of --connections")?;
+        within("--elements", self.elements as usize, 1, usize::MAX, "it is at least 1")?;
         let least = self.connections;
         let remedy = "each connection needs one command at least, and 10 million are the most";
         within("--in-flight", self.in_flight, least, IN_FLIGHT_MAX, remedy)?;
-        within("--value-size", self.value_size, 0, VALUE_MAX, "a value has at most 1 MiB")?;
+        let value_size = self.value_size.max(self.value_size_max);
+        within("--value-size", value_size, 0, VALUE_MAX, "a value has at most 1 MiB")?;
         let rate = self.rate.unwrap_or(1);
         let remedy = "it is 1 to 100000000 a second";
         within("--rate", usize::try_from(rate).unwrap_or(usize::MAX), 1, 100_000_000, remedy)?;
@@ -217,23 +245,6 @@ impl LoadOptions {
         if !self.slot_ranges.is_empty() {
             within("--keys", keys, 1, FILTERED_KEYS_MAX, "of chosen slots it is 1 to 10 million")?;
         }
-        let duration = usize::try_from(self.duration.0).unwrap_or(usize::MAX);
-        within("--duration", duration, 1, usize::MAX, "nothing can be measured in no time")
-    }
-
-    /// Whether every key is written before the load begins.
-    pub(super) const fn writes_keys_first(&self) -> bool {
-        // The check of a history knows no value from before it, and the length that an append returns would show one.
-        let records_appends =
-            self.history_path.is_some() && matches!(self.workload, Workload::Append);
-        self.preload && (self.has_reads() || records_appends)
-    }
-
-    const fn has_reads(&self) -> bool {
-        match self.workload {
-            Workload::Get => true,
-            Workload::Mixed => self.read_percent > 0,
-            Workload::Put | Workload::Append => false,
-        }
+        Ok(())
     }
 }

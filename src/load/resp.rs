@@ -6,6 +6,7 @@
 //! Either one server has all slots, or the client follows `CLUSTER SLOTS` and `MOVED`. Like other Redis clients, it
 //! retries reads, and writes that definitely were not executed. A write whose reply was lost is not retried.
 //!
+//! A cluster client that loses a master, or hears nothing from it, asks the other nodes of the last map who has its slots now.
 //! `ASK` is not supported, because Sunstar never sends it.
 //!
 //! ```text
@@ -19,21 +20,25 @@ pub(super) mod slots;
 
 use std::collections::VecDeque;
 
-use sunstar_base::call::arguments_of;
 use sunstar_base::{ConnectionId, Micros, SLOT_COUNT, Slot, Time};
 use sunstar_client::blocking::Machine;
 use sunstar_client::core::{Action, Counters};
-use sunstar_client::{Command, Completion, Credentials, Doubt, Evidence, Outcome, Rejection};
+use sunstar_client::{Completion, Credentials, Doubt, Evidence, Outcome, Rejection};
 use sunstar_wire::handshake::is_permanent_refusal;
 use sunstar_wire::resp::{Reader, Token};
 
 use super::client::{Client, CommandResult};
+use super::generator::Request;
 use super::options::{LoadOptions, Protocol};
+pub(super) use link::words;
 use link::{Link, PendingRequest, QueuedRetry, Reply, RequestKind};
 use slots::{SlotRange, parse_slots, read_moved};
 
 /// The delay before reconnecting, retrying a server that is not ready, or refreshing the slot map.
-const RETRY_DELAY: Micros = Micros::from_millis(50);
+const RETRY_DELAY: Micros = Micros::from_millis(10);
+
+/// A server that has owed a reply for this long may have been replaced. It is also the time between looks for that.
+const SILENCE_MAX: Micros = Micros::from_millis(100);
 
 /// After this many `MOVED` replies, a command waits before retrying, because the servers still disagree.
 const REDIRECTS_MAX: u8 = 5;
@@ -49,6 +54,10 @@ pub(super) struct RespClient {
     is_cluster: bool,
     /// One link per known server address. A link's index never changes.
     links: Vec<Link>,
+    /// The replicas in the last slot map. They get links only when a master fails.
+    replica_addresses: Vec<String>,
+    /// The earliest time at which a silent server makes the client ask for the slot map again.
+    next_silence_check: Time,
     /// The index in `links` of each slot's server, or `NO_OWNER`.
     slot_owners: Vec<u16>,
     /// The index (modulo the length of `links`) of the server that gets the next `PING` or `CLUSTER SLOTS`.
@@ -83,6 +92,8 @@ enum ProbeState {
 }
 
 impl Client for RespClient {
+    const WRAPS_REPLIES: bool = false;
+
     fn new(options: &LoadOptions, number: usize) -> Self {
         let links = options.targets.iter().map(|target| Link::new(target.clone())).collect();
         Self {
@@ -90,6 +101,8 @@ impl Client for RespClient {
             timeout: options.client_options.operation_timeout,
             is_cluster: options.protocol == Protocol::RespCluster,
             links,
+            replica_addresses: Vec::new(),
+            next_silence_check: Time(0),
             slot_owners: vec![NO_OWNER; usize::from(SLOT_COUNT)],
             next_probe_link: number,
             is_ready: false,
@@ -119,21 +132,24 @@ impl Client for RespClient {
         self.rejection_reason.as_deref()
     }
 
-    fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>) {
+    fn submit(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        request: Request<'_>,
+        _: &mut Vec<u8>,
+    ) -> Result<(), String> {
         self.now = self.now.max(now);
-        let is_read = matches!(command, Command::Get { .. } | Command::Call { reads: true, .. });
-        let slot = if self.is_cluster { Slot::of_key(command.key()) } else { Slot::default() };
-        let kind = RequestKind::Command { ticket, slot, is_read };
+        let slot = match request.key() {
+            _ if !self.is_cluster => Slot::default(),
+            Some(key) => Slot::of_key(key),
+            // Commands without a key go to all masters alike.
+            None => Slot::of_key(&ticket.to_le_bytes()),
+        };
+        let kind = RequestKind::Command { ticket, slot, is_read: request.template.is_read };
         let pending = PendingRequest { kind, deadline: now + self.timeout, redirects: 0 };
-        match command {
-            Command::Get { key } => self.send(pending, &[b"GET", key]),
-            Command::Put { key, value } => self.send(pending, &[b"SET", key, value]),
-            Command::Append { key, value } => self.send(pending, &[b"APPEND", key, value]),
-            Command::Call { call, .. } => {
-                self.send(pending, &arguments_of(call).expect("the load has made it"));
-            }
-            other => unreachable!("no load has {other:?}"),
-        }
+        self.send(pending, |out| request.encode(out));
+        Ok(())
     }
 
     fn take_ended(&mut self) -> Option<CommandResult<'_>> {
@@ -151,7 +167,8 @@ impl Client for RespClient {
     fn deadline(&self) -> Option<Time> {
         let has_queued = !self.retry_queue.is_empty() || self.probe_state == ProbeState::NeedsSend;
         let links = self.links.iter().filter_map(Link::deadline);
-        links.chain(has_queued.then_some(self.backoff_until)).min()
+        let check = self.is_cluster.then_some(self.next_silence_check);
+        links.chain(has_queued.then_some(self.backoff_until)).chain(check).min()
     }
 
     fn handle_timeout(&mut self, now: Time) {
@@ -161,12 +178,14 @@ impl Client for RespClient {
                 self.close_link(at);
             }
         }
+        if self.is_cluster && self.next_silence_check <= self.now {
+            self.next_silence_check = self.now + SILENCE_MAX;
+            self.route_around_silent_servers();
+        }
     }
 
     fn server_count(&self) -> usize {
-        let is_used =
-            |at: &usize| !self.is_cluster || self.slot_owners.contains(&link_index_to_u16(*at));
-        (0..self.links.len()).filter(is_used).count()
+        (0..self.links.len()).filter(|&at| !self.is_cluster || self.owns_slots(at)).count()
     }
 
     fn counters(&self) -> Counters {
@@ -212,6 +231,7 @@ impl Machine for RespClient {
         self.now = self.now.max(now);
         if let Some(at) = self.link_index(connection) {
             self.links[at].receive(bytes);
+            self.links[at].silent_checks = 0;
             self.readable_links.push(at);
         }
     }
@@ -233,14 +253,48 @@ impl RespClient {
         self.links.iter().position(|link| link.connection == Some(connection))
     }
 
+    fn owns_slots(&self, at: usize) -> bool {
+        self.slot_owners.contains(&link_index_to_u16(at))
+    }
+
+    /// Asks another node for the slot map while a server is silent, and gives the server up once it has no slots.
+    fn route_around_silent_servers(&mut self) {
+        for at in 0..self.links.len() {
+            let link = &mut self.links[at];
+            link.silent_checks =
+                link.deadline().map_or(0, |_| link.silent_checks.saturating_add(1));
+            if !link.is_silent() || !self.is_ready {
+                continue;
+            }
+            if !self.owns_slots(at) {
+                self.close_link(at);
+                continue;
+            }
+            self.add_links_to_replicas();
+            let (first, count) = (self.next_probe_link, self.links.len());
+            if let Some(other) =
+                (first..first + count).find(|it| !self.links[it % count].is_silent())
+            {
+                (self.next_probe_link, self.probe_state) = (other, ProbeState::NeedsSend);
+            }
+        }
+    }
+
+    fn add_links_to_replicas(&mut self) {
+        for address in std::mem::take(&mut self.replica_addresses) {
+            self.link_to(address);
+        }
+    }
+
     /// Sends a command, or queues it until its slot's server is known.
-    fn send(&mut self, pending: PendingRequest, arguments: &[&[u8]]) {
+    #[inline]
+    fn send(&mut self, pending: PendingRequest, encode: impl FnOnce(&mut Vec<u8>)) {
         match self.route(pending.kind) {
             Some(at) => {
                 self.schedule_send(at);
-                self.links[at].enqueue(pending, arguments);
+                self.links[at].enqueue(pending, encode);
             }
-            None => self.retry_queue.push(QueuedRetry::new(pending, arguments)),
+            None => self.retry_queue.push(QueuedRetry::new(pending, encode)),
         }
     }
 
@@ -274,7 +328,7 @@ impl RespClient {
             if let Some((user, password)) = self.credentials.as_ref().map(Credentials::parts) {
                 let deadline = self.now + self.timeout;
                 let pending = PendingRequest { kind: RequestKind::Login, deadline, redirects: 0 };
-                link.enqueue(pending, &[b"AUTH", user, password]);
+                link.enqueue(pending, words(&[b"AUTH", user, password]));
             }
             let address = link.address.clone();
             self.io_actions.push_back(Action::Connect { connection, address });
@@ -294,7 +348,7 @@ impl RespClient {
             let pending = PendingRequest { kind: RequestKind::Probe, deadline, redirects: 0 };
             let probe: &[&[u8]] =
                 if self.is_cluster { &[b"CLUSTER", b"SLOTS"] } else { &[b"PING"] };
-            self.send(pending, probe);
+            self.send(pending, words(probe));
         }
         for retry in std::mem::take(&mut self.retry_queue) {
             let PendingRequest { kind, deadline, .. } = retry.pending_request;
@@ -307,12 +361,16 @@ impl RespClient {
             }
         }
         if !self.retry_queue.is_empty() {
+            self.schedule_probe();
             self.back_off();
         }
     }
 
     fn back_off(&mut self) {
-        self.backoff_until = self.now + RETRY_DELAY;
+        // A backoff that each failure prolonged would never end while commands keep failing.
+        if self.backoff_until <= self.now {
+            self.backoff_until = self.now + RETRY_DELAY;
+        }
     }
 
     fn complete_locally(&mut self, ticket: u64, outcome: Outcome<'static>) {
@@ -341,9 +399,12 @@ impl RespClient {
                 RequestKind::Command { .. } => self.retry_queue.push(retry),
             }
         }
-        if self.next_probe_link % self.links.len() == at {
-            self.next_probe_link += 1;
-        }
+        self.next_probe_link %= self.links.len();
+        self.add_links_to_replicas();
+        self.next_probe_link += usize::from(self.next_probe_link == at);
+        // New commands wait for the next map, instead of each trying to connect.
+        let owned = self.slot_owners.iter_mut().filter(|it| usize::from(**it) == at);
+        owned.for_each(|owner| *owner = NO_OWNER);
         self.schedule_probe();
         self.back_off();
     }
@@ -449,7 +510,9 @@ impl RespClient {
     }
 
     fn update_slot_owners(&mut self, runs: Vec<SlotRange>) {
-        for SlotRange { first, last, address } in runs {
+        self.replica_addresses.clear();
+        for SlotRange { first, last, address, mut replicas } in runs {
+            self.replica_addresses.append(&mut replicas);
             let owner = link_index_to_u16(self.link_to(address));
             self.slot_owners[usize::from(first)..=usize::from(last)].fill(owner);
         }

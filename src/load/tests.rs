@@ -8,8 +8,10 @@ use sunstar_fake_cluster::cluster::Faults;
 use sunstar_fake_cluster::serve::Served;
 use sunstar_history::{History, check};
 
+use super::report::ratio;
 use super::sweep::sweep_rates;
-use super::{LoadError, LoadOptions, Protocol, Report, Workload, run};
+use super::verdict::{Goal, search};
+use super::{LoadError, LoadOptions, Protocol, Report, Workload, remove_keys, run};
 
 fn options(targets: &[String]) -> LoadOptions {
     LoadOptions {
@@ -194,14 +196,95 @@ fn sweep_stops_once_the_cluster_falls_behind() {
     let options = options(&servers.addresses);
     let model = run(&options, &mut |_| {}).expect("it serves");
     let rates_with = |highest_open: f64| {
-        let mut run = |options: &LoadOptions| {
-            let open =
-                |rate| f64::from(u32::try_from(rate).expect("it is small")).min(highest_open);
-            Ok(Report { ops_per_s: options.rate.map_or(1_000.0, open), ..model.clone() })
+        let mut run = |rate: Option<u64>| {
+            let open = |rate| ratio(rate, 1).min(highest_open);
+            Ok(Report { ops_per_s: rate.map_or(1_000.0, open), ..model.clone() })
         };
-        let points = sweep_rates(&options, &[], &mut run, &mut |_| Ok(())).expect("no run fails");
+        let points = sweep_rates(&[], &mut run, &mut |_| Ok(())).expect("no run fails");
         points.iter().map(|point| point.rate).collect::<Vec<_>>()
     };
     assert_eq!(rates_with(1_000.0), [50, 100, 250, 400, 500, 650, 800, 900, 1_000]);
     assert_eq!(rates_with(420.0), [50, 100, 250, 400, 500]);
+}
+
+#[test]
+fn the_verdict_lies_below_the_edge_and_has_held_three_times() {
+    let servers = Served::start(1, Faults::default());
+    let model = run(&options(&servers.addresses), &mut |_| {}).expect("it serves");
+    // A run takes 9 ms above `edge`, and every other time above `shaky`. The one with the number `stop` is stopped.
+    let search_with = |shaky: u64, edge: u64, stop: u32| {
+        let mut count = 0;
+        let mut run = |rate: Option<u64>| {
+            count += 1;
+            let rate = rate.unwrap_or(100_000);
+            let mut report =
+                Report { ops_per_s: ratio(rate, 1), stopped: count == stop, ..model.clone() };
+            let is_slow = rate > edge || rate > shaky && count % 2 == 0;
+            report.latencies.reset();
+            report.latencies.saturating_record(if is_slow { 9_000 } else { 1_000 });
+            Ok(report)
+        };
+        let goal = Goal { percentile: 99.0, max_latency_us: 5_000 };
+        let verdict = search(goal, &mut run, &mut |_, _| {}).expect("no run fails");
+        (verdict.rate.unwrap_or(0), verdict.to_string())
+    };
+    for (shaky, edge, expected) in [
+        (60_000, 60_000, 50_000..55_000),
+        (30_000, 60_000, 20_000..30_001),
+        (200, 200, 160..190),
+        (1 << 30, 1 << 30, 90_000..100_000),
+    ] {
+        let (rate, text) = search_with(shaky, edge, 0);
+        assert!(expected.contains(&rate) && text.contains("in 3 runs in a row"), "{text}");
+    }
+    assert!(search_with(0, 0, 0).1.contains("No rate was found"));
+    assert!(search_with(60_000, 60_000, 4).1.contains("unsure"));
+}
+
+#[test]
+fn threads_share_the_commands_of_an_open_loop_and_one_history() {
+    let servers = Served::start(2, Faults::default());
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = folder.path().join("history");
+    let report = run_without_errors(&LoadOptions {
+        workload: Workload::Mixed,
+        threads: 3,
+        connections: 4,
+        rate: Some(2_000),
+        history_path: Some(path.clone()),
+        ..options(&servers.addresses)
+    });
+    assert_eq!((report.ops, report.misses, report.unsent), (200, 0, 0));
+    assert_eq!(check_history(&path).records.len(), 200 + 500);
+}
+
+#[test]
+fn an_open_loop_beyond_the_server_ends_and_counts_what_it_did_not_send() {
+    let servers = Served::start(2, Faults::default());
+    let report =
+        run_without_errors(&LoadOptions { rate: Some(90_000_000), ..options(&servers.addresses) });
+    assert!(report.ops > 0 && report.unsent > 0, "{report}");
+    assert_eq!(report.ops + report.unsent, 9_000_000);
+}
+
+#[test]
+fn misses_are_counted_and_only_the_loads_own_keys_are_removed() {
+    let mut redis = redis::FakeRedis::default();
+    redis.store.insert(b"load-00000000007".to_vec(), b"12 pallets".to_vec());
+    let servers = redis::RunningServers::start(1, redis);
+    let first = LoadOptions {
+        workload: Workload::Get,
+        key_count: 10,
+        ..resp_options(&servers, Protocol::Resp)
+    };
+    let second = LoadOptions { key_set: "b".to_owned(), preload: false, ..first.clone() };
+    let [filled, empty] = [&first, &second].map(run_without_errors);
+    assert_eq!(
+        [filled.hits, filled.misses, empty.hits, empty.misses],
+        [filled.ops, 0, 0, empty.ops]
+    );
+    run_without_errors(&LoadOptions { preload: true, ..second });
+    remove_keys(&first, &mut || true).expect("it serves");
+    let store = servers.stop().store;
+    assert_eq!((store.len(), &store[&b"load-00000000007"[..]][..]), (11, &b"12 pallets"[..]));
 }

@@ -90,7 +90,9 @@ pub fn main() -> ExitCode {
         ("watch", _) => Ok(keys::watch::run(matches)),
         ("import", _) => migration::import(matches),
         ("export", _) => backup::export(matches),
-        ("bench", _) => Ok(load::command_line::run("sunstar", matches)),
+        ("bench", _) => {
+            Ok(load::command_line::run("sunstar", matches, Some(sunstar_remote::http::try_get)))
+        }
         ("ctl", Some((name, matches))) => ctl::run(name, matches),
         ("config", Some(("check", matches))) => config::commands::validate(file, matches),
         ("config", Some(("print", matches))) => {

@@ -108,11 +108,14 @@ fn cores_are_not_listed_while_older_nodes_may_be_members() {
 #[test]
 fn ports_that_collide_or_do_not_exist_are_refused() {
     let (mut cluster, seeds) = prepare(ONE_SMP2);
-    let node = cluster.node(0);
-    node.config_mut().set("resp-plain-addr", format!("127.0.0.1:{}", seeds[0].port() + 1));
-    node.assert_start_fails("already (resp.core_ports)");
-    node.config_mut().unset("resp-plain-addr").set("resp-addr", "127.0.0.1:65535");
-    node.assert_start_fails("2 cores cannot count their ports from 65535");
-    node.config_mut().unset("resp-addr");
-    node.assert_start_fails("set resp.addr");
+    let config = cluster.node(0).config();
+    let taken = format!("--resp-plain-addr=127.0.0.1:{}", seeds[0].port() + 1);
+    for (flag, cause) in [
+        (&taken[..], "already (resp.core_ports)"),
+        ("--resp-addr=127.0.0.1:65535", "2 cores cannot count their ports from 65535"),
+        ("--resp-addr=none", "set resp.addr"),
+    ] {
+        let (status, said) = config.run("start", &[flag]);
+        assert!(status.code() == Some(2) && said.contains(cause), "{flag}: {said}");
+    }
 }

@@ -147,7 +147,9 @@ fn command_lines(page: &str) -> Vec<String> {
     [("$ sunstar ", "\n"), ("$ cargo run --release -- ", "\n"), ("`sunstar ", "`")]
         .into_iter()
         .flat_map(|(start, end)| between(&page, start, end))
-        .filter_map(|line| line.split('#').next()?.split(" 2>").next().map(str::to_owned))
+        .filter_map(|line| line.split('#').next()?.split(" 2>").next()?.split(" > ").next())
+        // What stands in quotes is one word.
+        .map(|line| line.split('\'').step_by(2).collect::<Vec<_>>().join("quoted"))
         .collect()
 }
 

@@ -37,18 +37,21 @@ pub(super) struct QueuedRetry {
 }
 
 impl QueuedRetry {
-    pub(super) fn new(pending_request: PendingRequest, arguments: &[&[u8]]) -> Self {
+    pub(super) fn new(pending_request: PendingRequest, encode: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut encoded_request = Vec::new();
-        write_request(arguments, &mut encoded_request);
+        encode(&mut encoded_request);
         Self { pending_request, encoded_request }
     }
 }
 
-fn write_request(arguments: &[&[u8]], out: &mut Vec<u8>) {
-    let mut writer = Writer::new(out, Protocol::Resp2);
-    writer.array(arguments.len());
-    for argument in arguments {
-        writer.bulk(argument);
+/// Returns what encodes a command of these words.
+pub(crate) fn words<'a>(words: &'a [&'a [u8]]) -> impl FnOnce(&mut Vec<u8>) + use<'a> {
+    move |out| {
+        let mut writer = Writer::new(out, Protocol::Resp2);
+        writer.array(words.len());
+        for word in words {
+            writer.bulk(word);
+        }
     }
 }
 
@@ -69,6 +72,8 @@ pub(super) struct Link {
     /// The current connection, or `None` while disconnected.
     pub(super) connection: Option<ConnectionId>,
     pub(super) is_send_queued: bool,
+    /// How many checks in a row have found a request waiting, without a byte arriving in between.
+    pub(super) silent_checks: u8,
     /// The encoded requests, starting with the oldest unanswered one.
     send_buffer: ByteQueue,
     /// The number of bytes of the send buffer that have been sent.
@@ -84,11 +89,16 @@ impl Link {
         Self { address, ..Self::default() }
     }
 
+    pub(super) const fn is_silent(&self) -> bool {
+        self.silent_checks > 1
+    }
+
     /// Encodes a command and queues it for sending.
-    pub(super) fn enqueue(&mut self, pending: PendingRequest, arguments: &[&[u8]]) {
+    #[inline]
+    pub(super) fn enqueue(&mut self, pending: PendingRequest, encode: impl FnOnce(&mut Vec<u8>)) {
         let requests = self.send_buffer.buffer_for_append();
         let before = requests.len();
-        write_request(arguments, requests);
+        encode(requests);
         self.pending_requests.push_back((pending, requests.len() - before));
     }
 
@@ -119,10 +129,15 @@ impl Link {
     ///
     /// # Errors
     /// If the data is malformed, or answers no request that was sent.
+    #[inline]
     pub(super) fn next_reply(&mut self) -> Result<Option<Reply>, ReadError> {
-        let length = match Reader::new(self.receive_buffer.unconsumed()).value() {
-            Err(ReadError::Incomplete) => return Ok(None),
-            reply => reply?.len(),
+        let length = match self.receive_buffer.unconsumed() {
+            [] => return Ok(None),
+            [b'+', b'O', b'K', b'\r', b'\n', ..] => 5,
+            bytes => match Reader::new(bytes).value() {
+                Err(ReadError::Incomplete) => return Ok(None),
+                reply => reply?.len(),
+            },
         };
         let pending =
             self.pending_requests.pop_front_if(|(_, request)| *request <= self.sent_bytes);
@@ -210,7 +225,7 @@ mod tests {
         while answered < 20_000 {
             for _ in 0..random.u64(0..40) {
                 let request = sample_write_request(enqueued);
-                link.enqueue(request, &[b"SET", enqueued.to_string().as_bytes()]);
+                link.enqueue(request, words(&[b"SET", enqueued.to_string().as_bytes()]));
                 enqueued += 1;
             }
             let sent = link.unsent_bytes().len();
@@ -240,7 +255,7 @@ mod tests {
     #[test]
     fn reset_reports_which_requests_were_sent() {
         let mut link = Link::new("a:1".to_owned());
-        (0..3).for_each(|ticket| link.enqueue(sample_write_request(ticket), &[b"SET"]));
+        (0..3).for_each(|ticket| link.enqueue(sample_write_request(ticket), words(&[b"SET"])));
         let request_len = link.unsent_bytes().len() / 3;
         link.mark_sent(request_len + 1);
         let lost = link.reset();
@@ -252,7 +267,7 @@ mod tests {
     #[test]
     fn unsolicited_reply_is_rejected() {
         let mut link = Link::new("a:1".to_owned());
-        link.enqueue(sample_write_request(1), &[b"SET"]);
+        link.enqueue(sample_write_request(1), words(&[b"SET"]));
         link.receive(b"+OK\r\n");
         assert!(link.next_reply().is_err(), "it was not sent yet");
     }

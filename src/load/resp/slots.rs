@@ -10,9 +10,10 @@ pub(crate) struct SlotRange {
     pub(crate) last: u16,
     /// The server's address, as `host:port`.
     pub(crate) address: String,
+    pub(crate) replicas: Vec<String>,
 }
 
-/// Parses a reply to `CLUSTER SLOTS`, keeping each range's primary. `responder` is the replying server's address.
+/// Parses a reply to `CLUSTER SLOTS`. `asked` is the replying server's address.
 ///
 /// # Errors
 /// If the reply is malformed.
@@ -23,21 +24,29 @@ pub(crate) fn parse_slots(reply: &[u8], asked: &str) -> Result<Vec<SlotRange>, R
     for _ in 0..count {
         let parts = read_array_len(reader)?;
         let (first, last) = (read_slot(reader)?, read_slot(reader)?);
-        let server = read_array_len(reader)?;
-        let host = match reader.token()? {
-            Token::Bulk(host) => String::from_utf8_lossy(host).into_owned(),
-            Token::Null | Token::NullArray => String::new(),
-            _ => return Err(reader.malformed()),
-        };
-        let port = read_integer(reader)?;
-        let rest = server.checked_sub(2).zip(parts.checked_sub(3));
-        let (server_fields, others) = rest.ok_or(reader.malformed())?;
-        for _ in 0..server_fields + others {
-            reader.value()?;
-        }
-        runs.push(SlotRange { first, last, address: address_of(&host, &port.to_string(), asked) });
+        let replica_count = parts.checked_sub(3).ok_or(reader.malformed())?;
+        let address = read_server(reader, asked)?;
+        let replicas = (0..replica_count).map(|_| read_server(reader, asked));
+        runs.push(SlotRange {
+            first,
+            last,
+            address,
+            replicas: replicas.collect::<Result<_, _>>()?,
+        });
     }
     Ok(runs)
+}
+
+fn read_server(reader: &mut Reader<'_>, asked: &str) -> Result<String, ReadError> {
+    let other_fields = read_array_len(reader)?.checked_sub(2).ok_or(reader.malformed())?;
+    let host = match reader.token()? {
+        Token::Bulk(host) => String::from_utf8_lossy(host).into_owned(),
+        Token::Null | Token::NullArray => String::new(),
+        _ => return Err(reader.malformed()),
+    };
+    let port = read_integer(reader)?;
+    (0..other_fields).try_for_each(|_| reader.value().map(drop))?;
+    Ok(address_of(&host, &port.to_string(), asked))
 }
 
 /// Parses `MOVED slot host:port`. `responder` is the replying server's address.
@@ -85,9 +94,16 @@ mod tests {
 
     #[test]
     fn parses_cluster_slots() {
-        let run =
-            |first, last, address: &str| SlotRange { first, last, address: address.to_owned() };
-        let runs = vec![run(0, 99, "127.0.0.1:30001"), run(100, 16_383, "here:30002")];
+        let run = |first, last, address: &str, replicas| SlotRange {
+            first,
+            last,
+            address: address.to_owned(),
+            replicas,
+        };
+        let runs = vec![
+            run(0, 99, "127.0.0.1:30001", vec!["127.0.0.1:30004".to_owned()]),
+            run(100, 16_383, "here:30002", vec![]),
+        ];
         assert_eq!(parse_slots(SAMPLE_REPLY, "here:7000"), Ok(runs));
         for end in 0..SAMPLE_REPLY.len() {
             assert!(parse_slots(&SAMPLE_REPLY[..end], "here:7000").is_err());

@@ -138,6 +138,7 @@ impl FakeRedis {
                 value.extend_from_slice(tail);
                 writer.integer(i64::try_from(value.len()).expect("small"));
             }
+            [b"DEL", key] => writer.integer(self.store.remove(*key).is_some().into()),
             [b"PING"] => writer.simple("PONG"),
             [b"CLUSTER", b"SLOTS"] if servers == 1 => {
                 writer.error("ERR This instance has cluster support disabled");

@@ -1,6 +1,5 @@
 //! The benchmark that `sunstar dev` runs.
 
-use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -11,8 +10,6 @@ use sunstar_remote::connection::auth_and_tls;
 use super::options::Options;
 use super::signals::SignalListener;
 use crate::base::Micros;
-use crate::client::blocking::Client;
-use crate::client::{self, Command};
 use crate::load::{self, LoadOptions, Workload};
 
 /// Benchmarks `targets`, stopping early on a signal, and prints the results. The exit code is 0 only if no command failed.
@@ -39,28 +36,22 @@ pub(crate) fn run_benchmark(
     Ok(if report.all_succeeded() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Deletes the benchmark's keys by name, since the cluster may also hold user keys. Another signal aborts this.
+/// Deletes the benchmark's keys. Another signal aborts this.
 ///
 /// # Errors
 /// If some keys may remain.
 pub(crate) fn delete_keys(
     targets: &[String],
     interrupt: &mut SignalListener,
-) -> Result<(), Box<dyn Error>> {
-    let mut client = Client::connect_with(targets, client::Options::default(), auth_and_tls())?;
-    let keys: Vec<_> =
-        (0..LoadOptions::default().key_count).map(|it| format!("load-{it:011}")).collect();
-    for batch in keys.chunks(DELETES_IN_FLIGHT_MAX) {
-        if interrupt.wait_for_new_signal(SIGNAL_POLL_TIMEOUT) {
-            return Err("stopped by a signal".into());
-        }
-        let tickets =
-            batch.iter().map(|key| client.submit(Command::Delete { key: key.as_bytes() }));
-        for ticket in tickets.collect::<Result<Vec<_>, _>>()? {
-            client.wait(ticket)?;
-        }
-    }
-    Ok(())
+) -> Result<(), String> {
+    let (targets, auth_and_tls) = (targets.to_vec(), auth_and_tls().clone());
+    let options = LoadOptions {
+        targets,
+        auth_and_tls,
+        in_flight: DELETES_IN_FLIGHT_MAX,
+        ..LoadOptions::default()
+    };
+    load::remove_keys(&options, &mut || !interrupt.wait_for_new_signal(SIGNAL_POLL_TIMEOUT))
 }
 
 const DELETES_IN_FLIGHT_MAX: usize = 4_096;
@@ -77,6 +68,7 @@ fn benchmark_options(targets: Vec<String>, options: &Options) -> LoadOptions {
         in_flight: options.in_flight,
         duration: Micros::from_secs(options.duration_s),
         value_size: options.value_size,
+        http_get: Some(sunstar_remote::http::try_get),
         ..LoadOptions::default()
     }
 }
