@@ -91,6 +91,9 @@ fn run_benchmark(
     let run = |runner: &mut Runner<'_>| {
         let signal =
             catch_first_signal().map_err(|error| format!("cannot catch signals: {error}"))?;
+        if !options.admin_addresses.is_empty() && !runner.reads_metrics() {
+            errln!("{program}: warning: --admin-addr has no effect: nothing can be read there");
+        }
         let is_series = arguments.sweep.is_some() || arguments.max_latency.is_some();
         let is_quiet = is_series && options.duration <= QUIET_RUN_MAX;
         let mut observer = |progress: Option<Progress>| {
@@ -128,6 +131,9 @@ fn run_once(
     );
     let report = runner.measure(options.rate, observer).map_err(|error| error.to_string())?;
     arguments.output.print(&report);
+    if report.first_failure.as_ref().is_some_and(|it| it.starts_with("rejected: MOVED ")) {
+        errln!("This is a node of a cluster: use --protocol resp-cluster.");
+    }
     arguments.hgrm.iter().try_for_each(|path| write_file(path, &report.to_hdr_histogram_text()))?;
     Ok(report.all_succeeded())
 }

@@ -181,11 +181,11 @@ impl<'a, C: Client> Engine<'a, C> {
                 schedule.skip_to(from);
                 usage_before = Some(ThreadUsage::up_to(now));
             }
+            let wake_at = self.start_due_commands(&mut schedule, now);
             if give_up_at == NEVER && !matches!(orders.try_recv(), Err(TryRecvError::Empty)) {
                 schedule.stop(now);
                 give_up_at = now + STOP_PATIENCE;
             }
-            let wake_at = self.start_due_commands(&mut schedule, now);
             if wake_at.is_none() && self.commands.in_flight() == 0 || now >= give_up_at {
                 break;
             }

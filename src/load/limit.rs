@@ -88,7 +88,10 @@ pub(super) fn find(seen: &Observed<'_>) -> Option<Limit> {
         let remedy = if client.queued >= LONG_WAIT { "Give it more CPUs" } else { "Add --threads" };
         (LimitKind::Client, format!("this program: a thread was {}. {remedy}.", describe(&client)))
     } else if is_full(&core) {
-        full_core(busiest?.0, &core, seen.hottest_slot)
+        let (kind, text) = full_core(busiest?.0, &core, seen.hottest_slot);
+        let starved =
+            " But first give the node more CPU time: other programs or a quota hold it back.";
+        (kind, text + if core.queued > core.busy { starved } else { "" })
     } else {
         busiest?;
         waiting(seen, load(&client), load(&core))

@@ -230,7 +230,13 @@ impl LoadOptions {
         let percent = self.read_percent as usize;
         within("--read-percent", percent, 0, 100, "it is 0 to 100")?;
         within("--connections", self.connections, 1, CONNECTIONS_MAX, "it is 1 to 10000")?;
-        within("--threads", self.threads, 1, self.connections, "each needs one of --connections")?;
+        within(
+            "--threads",
+            self.threads,
+            1,
+            self.connections,
+            "each needs one of --connections and of --in-flight",
+        )?;
         within("--elements", self.elements as usize, 1, usize::MAX, "it is at least 1")?;
         let least = self.connections;
         let remedy = "each connection needs one command at least, and 10 million are the most";

@@ -7,7 +7,6 @@
 //! retries reads, and writes that definitely were not executed. A write whose reply was lost is not retried.
 //!
 //! A cluster client that loses a master, or hears nothing from it, asks the other nodes of the last map who has its slots now.
-//! `ASK` is not supported, because Sunstar never sends it.
 //!
 //! ```text
 //! submit ─▶ link of the slot's server: requests, kept until they are answered ─▶ replies, in order
@@ -327,7 +326,8 @@ impl RespClient {
             link.connection = Some(connection);
             if let Some((user, password)) = self.credentials.as_ref().map(Credentials::parts) {
                 let deadline = self.now + self.timeout;
-                let pending = PendingRequest { kind: RequestKind::Login, deadline, redirects: 0 };
+                let pending =
+                    PendingRequest { kind: RequestKind::Preamble, deadline, redirects: 0 };
                 link.enqueue(pending, words(&[b"AUTH", user, password]));
             }
             let address = link.address.clone();
@@ -391,7 +391,7 @@ impl RespClient {
         self.counters.connections_lost += 1;
         for (retry, was_sent) in self.links[at].reset() {
             match retry.pending_request.kind {
-                RequestKind::Login => {}
+                RequestKind::Preamble => {}
                 RequestKind::Probe => self.probe_state = ProbeState::NeedsSend,
                 RequestKind::Command { ticket, is_read: false, .. } if was_sent => {
                     self.complete_locally(ticket, Outcome::Unknown(Doubt::TimedOut));
@@ -439,13 +439,13 @@ impl RespClient {
         None
     }
 
-    /// Retries a command that got `MOVED`, `CLUSTERDOWN` or `TRYAGAIN`. Returns false for any other reply.
+    /// Retries a command that got `MOVED`, `ASK`, `CLUSTERDOWN` or `TRYAGAIN`. Returns false for any other reply.
     fn retry_if_redirected(&mut self, at: usize, reply: &Reply) -> bool {
         let link = &self.links[at];
         let Some(error) = link.reply_bytes(reply).strip_prefix(b"-") else { return false };
         let error = error.trim_ascii_end();
         let is_later = error.starts_with(b"CLUSTERDOWN ") || error.starts_with(b"TRYAGAIN ");
-        let moved = read_moved(error, &link.address);
+        let (moved, is_once) = (read_moved(error, &link.address), error.starts_with(b"ASK "));
         if moved.is_none() && !is_later {
             return false;
         }
@@ -458,13 +458,21 @@ impl RespClient {
         };
         self.counters.redirects += 1;
         let named = self.link_to(address);
-        self.slot_owners[slot.position()] = link_index_to_u16(named);
+        if !is_once {
+            self.slot_owners[slot.position()] = link_index_to_u16(named);
+        }
         retry.pending_request.redirects += 1;
         if retry.pending_request.redirects > REDIRECTS_MAX {
             retry.pending_request.redirects = 0;
             self.retry_queue.push(retry);
             self.back_off();
         } else {
+            if is_once {
+                self.schedule_send(named);
+                let pending =
+                    PendingRequest { kind: RequestKind::Preamble, ..retry.pending_request };
+                self.links[named].enqueue(pending, words(&[b"ASKING"]));
+            }
             self.resend(named, &retry);
         }
         true
@@ -478,12 +486,13 @@ impl RespClient {
         if let Some(error) = text.strip_prefix('-').filter(|error| is_permanent_refusal(error)) {
             self.rejection_reason.get_or_insert_with(|| error.trim_end().to_owned());
         }
-        if reply.pending_request.kind == RequestKind::Login {
+        if reply.pending_request.kind == RequestKind::Preamble {
             return;
         }
         self.probe_state = ProbeState::NeedsSend;
         let runs = match Reader::new(bytes).token() {
-            Ok(Token::Error(error)) => {
+            // A user who may not ping may still be allowed the load's commands.
+            Ok(Token::Error(error)) if self.is_cluster || !error.starts_with(b"NOPERM ") => {
                 Err(format!("{} said: {}", link.address, String::from_utf8_lossy(error)))
             }
             _ if !self.is_cluster => Ok(Vec::new()),

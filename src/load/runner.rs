@@ -103,6 +103,10 @@ impl Runner<'_> {
         all_ready.iter().collect()
     }
 
+    pub(super) const fn reads_metrics(&self) -> bool {
+        !self.admin_addresses.is_empty()
+    }
+
     /// Runs an open loop at `rate`, or else a closed one. The first run makes the keys that its reads need.
     pub(super) fn measure(
         &mut self,

@@ -66,6 +66,7 @@ impl fmt::Display for Point {
         let [p50, p99, p999] = [p50_us, p99_us, p999_us].map(micros_to_millis);
         write!(f, "{:>10} {ops_per_s:>13.0} ", self.rate)?;
         write!(f, "{p50:>10.3} {p99:>10.3} {p999:>10.3} {errors:>8} {unknown:>8}")?;
-        if self.report.falls_behind(self.rate) { f.write_str("  (falls behind)") } else { Ok(()) }
+        let remark = if self.report.falls_behind(self.rate) { "  (falls behind)" } else { "" };
+        f.write_str(if self.report.stopped { "  (stopped early)" } else { remark })
     }
 }

@@ -18,6 +18,7 @@ pub(super) struct Template {
     /// The word by which the command is routed.
     pub(super) key_position: Option<usize>,
     pub(super) is_read: bool,
+    pub(super) may_add_data: bool,
     /// Whether the reply 0 says that nothing was found.
     pub(super) is_zero_a_miss: bool,
     /// `None` if only Redis' protocol has the command.
@@ -47,6 +48,19 @@ pub(super) enum NativeForm {
 
 /// The most keys that the placeholders of one command can name.
 pub(super) const KEYS_MAX: usize = 100;
+
+/// The reads that reply 0 if they find nothing.
+const COUNTING_READS: [Id; 9] = [
+    Id::EXISTS,
+    Id::HEXISTS,
+    Id::SISMEMBER,
+    Id::STRLEN,
+    Id::HLEN,
+    Id::LLEN,
+    Id::SCARD,
+    Id::ZCARD,
+    Id::XLEN,
+];
 
 const LIMITS: Limits = Limits { argument_bytes_max: 1 << 20, argument_count_max: 1 << 16 };
 
@@ -85,13 +99,16 @@ impl Template {
         // The table lacks the commands of other servers, and the keys of subcommands.
         let key_position =
             command.and_then(first_key).or_else(|| pieces.iter().position(|it| has_key(it)));
+        let is_read = command
+            .is_some_and(|it| it.is_read() || matches!(it.id, Id::PING | Id::ECHO | Id::TIME));
         Ok(Self {
             name: String::from_utf8_lossy(&words[0]).into_owned(),
             weight,
             key_position,
-            is_read: command.is_some_and(Command::is_read),
-            is_zero_a_miss: command
-                .is_some_and(|it| matches!(it.id, Id::EXISTS | Id::HEXISTS | Id::SISMEMBER)),
+            is_read,
+            may_add_data: !is_read
+                && command.is_none_or(|it| it.has(Flags::DENYOOM) || it.runs_script()),
+            is_zero_a_miss: command.is_some_and(|it| COUNTING_READS.contains(&it.id)),
             native_form: key_position.and(command).and_then(|it| native_form(it, words.len())),
             head: head(&pieces),
             words: pieces,

@@ -11,6 +11,7 @@ use sunstar_history::{History, check};
 use super::report::ratio;
 use super::sweep::sweep_rates;
 use super::verdict::{Goal, search};
+use super::workload::Mix;
 use super::{LoadError, LoadOptions, Protocol, Report, Workload, remove_keys, run};
 
 fn options(targets: &[String]) -> LoadOptions {
@@ -159,6 +160,27 @@ fn follows_redis_cluster_redirects() {
 }
 
 #[test]
+fn follows_keys_of_a_slot_that_redis_is_migrating() {
+    let redis = redis::FakeRedis { is_migrating: true, ..redis::FakeRedis::default() };
+    let servers = redis::RunningServers::start(3, redis);
+    let options = resp_options(&servers, Protocol::RespCluster);
+    let report = run_without_errors(&LoadOptions { connections: 1, in_flight: 1, ..options });
+    assert!(report.ops > 0 && report.ops == servers.stop().asked_commands);
+}
+
+#[test]
+fn only_commands_that_add_to_the_loads_keys_fill_them() {
+    let fillers = |commands: &[&str]| {
+        let commands = commands.iter().map(|&it| it.to_owned()).collect();
+        Mix::new(&LoadOptions { commands, ..LoadOptions::default() }).expect("valid").fillers
+    };
+    let mix = ["GET __key__", "SET __key__ 1", "DEL __key__", "LPUSH jobs __key__"];
+    assert_eq!(fillers(&mix), [1]);
+    assert_eq!(fillers(&[&mix[..], &["0 SET __key__ 2"]].concat()), [4]);
+    assert_eq!(fillers(&mix[1..]), [] as [usize; 0]);
+}
+
+#[test]
 fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
     let redis = redis::FakeRedis { disconnect_after_commands: 100, ..redis::FakeRedis::default() };
     let servers = redis::RunningServers::start(3, redis);
@@ -238,6 +260,7 @@ fn the_verdict_lies_below_the_edge_and_has_held_three_times() {
         assert!(expected.contains(&rate) && text.contains("in 3 runs in a row"), "{text}");
     }
     assert!(search_with(0, 0, 0).1.contains("No rate was found"));
+    assert!(search_with(60_000, 60_000, 1).1.contains("stopped before"));
     assert!(search_with(60_000, 60_000, 4).1.contains("unsure"));
 }
 

@@ -27,6 +27,8 @@ pub(super) struct Verdict {
     confirmations_us: Vec<u64>,
     /// The lowest higher rate that has failed.
     failed_rate: Option<u64>,
+    /// Whether the search was stopped early.
+    stopped: bool,
     closed_loop: Report,
     /// The open loops, in their order.
     pub(super) runs: Vec<Point>,
@@ -85,7 +87,15 @@ pub(super) fn search(
         runs[runs.len() - streak..].iter().map(|it| goal.latency_of(it)).collect();
     let failures = runs.iter().filter(|it| !goal.is_met_by(it) && Some(it.rate) > rate);
     let failed_rate = failures.map(|it| it.rate).min();
-    Ok(Verdict { goal, rate, confirmations_us, failed_rate, closed_loop, runs })
+    Ok(Verdict {
+        goal,
+        rate,
+        confirmations_us,
+        failed_rate,
+        stopped: is_stopped,
+        closed_loop,
+        runs,
+    })
 }
 
 #[expect(clippy::cast_precision_loss, reason = "rates fit 52 bits")]
@@ -123,6 +133,8 @@ impl fmt::Display for Verdict {
             if count < CONFIRMATIONS {
                 write!(f, "The search was stopped early, so this is unsure. ")?;
             }
+        } else if self.stopped {
+            writeln!(f, "\nThe search was stopped before it had found a rate.")?;
         } else {
             writeln!(f, "\nNo rate was found that holds a {name} of {bound} ms each time.")?;
             let all: Vec<_> = self.runs.iter().map(|it| self.goal.latency_of(it)).collect();

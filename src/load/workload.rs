@@ -148,12 +148,12 @@ impl Mix {
             let cause = "give at least one command a weight above 0".to_owned();
             return Err(LoadError::Command { line: options.commands[0].clone(), cause });
         }
-        let writes = || {
-            let all = templates.iter().enumerate();
-            all.filter(|(_, it)| !it.is_read && it.uses(&Piece::Key(0)))
+        let has_fillers = templates.iter().any(|it| it.weight == 0);
+        let fills = |it: &Template| {
+            let has_own_key = it.key_position.is_some_and(|at| has_key(&it.words[at]));
+            if has_fillers { it.weight == 0 } else { it.may_add_data && has_own_key }
         };
-        let has_fillers = writes().any(|(_, it)| it.weight == 0);
-        let fillers = || writes().filter(|(_, it)| it.weight == 0 || !has_fillers);
+        let fillers = || templates.iter().enumerate().filter(|it| fills(it.1));
         let has_elements = fillers().any(|(_, it)| it.uses(&Piece::Element));
         Ok(Self {
             key_letter: b'c',

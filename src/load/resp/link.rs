@@ -16,8 +16,8 @@ pub(super) struct PendingRequest {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestKind {
-    /// An `AUTH` command, which is sent first on each connection.
-    Login,
+    /// `AUTH` or `ASKING`, which prepare a connection for what follows.
+    Preamble,
     /// A readiness probe: `PING`, or `CLUSTER SLOTS` in cluster mode.
     Probe,
     Command {

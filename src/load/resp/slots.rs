@@ -49,10 +49,11 @@ fn read_server(reader: &mut Reader<'_>, asked: &str) -> Result<String, ReadError
     Ok(address_of(&host, &port.to_string(), asked))
 }
 
-/// Parses `MOVED slot host:port`. `responder` is the replying server's address.
+/// Parses `MOVED slot host:port`, or the same with `ASK`. `responder` is the replying server's address.
 pub(crate) fn read_moved(error: &[u8], responder: &str) -> Option<(Slot, String)> {
     let error = std::str::from_utf8(error).ok()?;
-    let (slot, address) = error.strip_prefix("MOVED ")?.split_once(' ')?;
+    let (slot, address) =
+        error.strip_prefix("MOVED ").or(error.strip_prefix("ASK "))?.split_once(' ')?;
     let (host, port) = address.rsplit_once(':')?;
     Some((Slot::new(slot.parse().ok()?)?, address_of(host, port, responder)))
 }
@@ -118,7 +119,7 @@ mod tests {
         assert_eq!(moved("MOVED 3999 10.0.0.1:6381"), Some((slot, "10.0.0.1:6381".to_owned())));
         assert_eq!(moved("MOVED 3999 :6381"), Some((slot, "here:6381".to_owned())));
         assert_eq!(moved("MOVED 3999 ::1:6381"), Some((slot, "[::1]:6381".to_owned())));
-        for other in ["ASK 3999 10.0.0.1:6381", "MOVED 99999 a:1", "MOVED 1", "ERR MOVED 1 a:1"] {
+        for other in ["MOVED 99999 a:1", "MOVED 1", "ERR MOVED 1 a:1"] {
             assert_eq!(moved(other), None, "{other}");
         }
     }

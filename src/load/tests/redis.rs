@@ -19,6 +19,10 @@ pub(super) struct FakeRedis {
     pub(super) disconnect_after_commands: usize,
     pub(super) slot_map_replies: usize,
     pub(super) moved_replies: usize,
+    /// Every key is on its way to the next server, which serves it right after `ASKING`.
+    pub(super) is_migrating: bool,
+    pub(super) is_asked: bool,
+    pub(super) asked_commands: u64,
 }
 
 pub(super) struct RunningServers {
@@ -119,7 +123,12 @@ impl FakeRedis {
         if let [b"GET" | b"SET" | b"APPEND", key, ..] = arguments {
             let slot = Slot::of_key(key);
             let owner = slot.position() * servers / usize::from(SLOT_COUNT);
-            if owner != server {
+            if self.is_migrating && owner != server && std::mem::take(&mut self.is_asked) {
+                self.asked_commands += 1;
+            } else if self.is_migrating && owner == server {
+                return writer
+                    .error(&format!("ASK {slot} {}", self.addresses[(owner + 1) % servers]));
+            } else if owner != server {
                 self.moved_replies += 1;
                 return writer.error(&format!("MOVED {slot} {}", self.addresses[owner]));
             }
@@ -139,6 +148,10 @@ impl FakeRedis {
                 writer.integer(i64::try_from(value.len()).expect("small"));
             }
             [b"DEL", key] => writer.integer(self.store.remove(*key).is_some().into()),
+            [b"ASKING"] => {
+                self.is_asked = true;
+                writer.ok();
+            }
             [b"PING"] => writer.simple("PONG"),
             [b"CLUSTER", b"SLOTS"] if servers == 1 => {
                 writer.error("ERR This instance has cluster support disabled");
