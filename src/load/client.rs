@@ -128,7 +128,11 @@ impl<'a> CommandResult<'a> {
 }
 
 /// Returns a request as the native protocol has it, unless it is a call there.
-#[inline]
+#[inline(always)]
+#[expect(
+    clippy::inline_always,
+    reason = "in every command, and the call costs as much as the work"
+)]
 pub(super) fn plain_command(request: Request<'_>) -> Option<Command<'_>> {
     let key = request.key()?;
     Some(match request.template.native_form? {
@@ -176,6 +180,7 @@ impl Client for Core {
         self.refusal()
     }
 
+    #[inline]
     fn submit(
         &mut self,
         now: Time,
@@ -187,6 +192,7 @@ impl Client for Core {
         self.submit(now, ticket, command).map_err(|error| error.to_string())
     }
 
+    #[inline]
     fn take_ended(&mut self) -> Option<CommandResult<'_>> {
         self.poll_completion().map(CommandResult::Completed)
     }

@@ -298,7 +298,11 @@ impl Commands<'_> {
         self.pending.len() - self.free_tickets.len()
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "in every command, and the call costs as much as the work"
+    )]
     fn end<C: Client>(&mut self, ended: CommandResult<'_>, now: Time) {
         let ticket = usize::try_from(ended.ticket()).expect("it was one");
         let (plan, started_at) = self.pending[ticket];

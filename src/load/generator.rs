@@ -6,7 +6,7 @@ use sunstar_base::Slot;
 use sunstar_base::collections::VecMap;
 use sunstar_wire::resp::{Protocol, Writer};
 
-use super::keys::{Keys, digits};
+use super::keys::Keys;
 use super::options::LoadOptions;
 use super::template::{Piece, Template};
 use super::workload::Mix;
@@ -82,6 +82,7 @@ impl<'a> Generator<'a> {
         }
     }
 
+    #[inline]
     pub(super) fn draw(&mut self) -> Plan {
         if let Some((key, (template, _))) = self.keys_to_trim.pop().zip(self.mix.trim) {
             return Plan { template, key, element: None };
@@ -99,6 +100,11 @@ impl<'a> Generator<'a> {
         Plan { template: templates[position], key, element: (round / count).try_into().ok() }
     }
 
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "in every command, and the call costs as much as the work"
+    )]
     pub(super) fn build(&mut self, plan: Plan) -> Request<'_> {
         let template = &self.mix.templates[plan.template];
         self.bytes.truncate(self.pool_bytes);
@@ -125,6 +131,7 @@ impl<'a> Generator<'a> {
         Request { template, bytes: &self.bytes, ranges: &self.ranges }
     }
 
+    #[inline(never)]
     fn push(&mut self, piece: &Piece, plan: Plan) {
         let number = match *piece {
             Piece::Text(ref text) => return self.bytes.extend_from_slice(text),
@@ -151,13 +158,19 @@ impl<'a> Generator<'a> {
         })
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "in every command, and the call costs as much as the work"
+    )]
     fn draw_value(&mut self) -> Range<usize> {
         let (least, most) = self.value_sizes;
         let size = if least == most { least } else { self.random.usize(least..=most) };
         let random = self.random.u64(..);
-        let start = (random >> 48) as usize % VALUE_OFFSETS;
-        self.bytes[start..][..STAMP_BYTES].copy_from_slice(&digits(random));
+        let start = self.random.usize(..) % VALUE_OFFSETS;
+        // Five bits of each byte are random, which keeps it printable.
+        let stamp = random & 0x1f1f_1f1f_1f1f_1f1f | 0x4040_4040_4040_4040;
+        self.bytes[start..][..STAMP_BYTES].copy_from_slice(&stamp.to_le_bytes());
         start..start + size
     }
 

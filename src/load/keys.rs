@@ -74,7 +74,7 @@ impl Keys {
 
 /// Returns the last eight digits of `number` in base 64. None of them means anything in a pattern or a `{tag}`.
 #[inline]
-pub(super) fn digits(number: u64) -> [u8; 8] {
+fn digits(number: u64) -> [u8; 8] {
     const DIGITS: &[u8; 64] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ._";
     // Put together in a register: bytes that are stored one by one are slow to read as a word.
     let digit =
