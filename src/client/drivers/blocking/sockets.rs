@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
+use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -32,8 +33,8 @@ pub struct Sockets {
     next_token: u64,
     /// Addresses that failed to connect. The next attempt tries another address of the same host.
     failed_addresses: Unreachable<SocketAddr>,
-    /// The unhandled events of the last `wait`, consumed from the back.
-    events: Vec<epoll::Event>,
+    /// The unhandled events of the last `wait`, consumed from the back. An `epoll::Event` could not move to another thread.
+    events: Vec<(u64, EventFlags)>,
     buffer: Box<[u8]>,
 }
 
@@ -125,10 +126,10 @@ impl Sockets {
         let millis = timeout.map(|span| Duration::from_millis(span.0 / 1_000));
         let timeout = millis.map(|span| timespec(span.min(Duration::from_hours(1))));
         self.events.clear();
-        let events = rustix::buffer::spare_capacity(&mut self.events);
-        match epoll::wait(&self.epoll, events, timeout.as_ref()) {
+        match epoll::wait(&self.epoll, &mut [MaybeUninit::uninit(); EVENTS_MAX], timeout.as_ref()) {
+            Ok((ready, _)) => self.events.extend(ready.iter().map(|it| (it.data.u64(), it.flags))),
             // A signal ends the wait early; the caller waits again.
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(rustix::io::Errno::INTR) => {}
             Err(error) => panic!("waiting for sockets: {error}"),
         }
     }
@@ -136,8 +137,7 @@ impl Sockets {
     /// Returns the next event from the last `wait`.
     pub fn take_ready(&mut self) -> Option<Readiness> {
         loop {
-            let event = self.events.pop()?;
-            let (token, flags) = (event.data.u64(), event.flags);
+            let (token, flags) = self.events.pop()?;
             // The connection may have been closed after the event was reported.
             if let Some(socket) = self.by_token.get(&token) {
                 return Some(Readiness { token, flags, owner: socket.client_index });
