@@ -65,5 +65,7 @@ rules! {
         proves_peers,
         /// Whether an operation on whole sets walks its sources side by side, and is charged for that.
         merges_sets,
+        /// Whether `RESTORE` builds a collection from all of its elements at once, and is charged for that.
+        restores_in_one_piece,
     }
 }

@@ -42,6 +42,10 @@ pub struct Collection {
 /// The maximum size of one listpack or other packed encoding, unless the limit on elements is higher.
 pub(crate) const PACKED_BYTES_MAX: usize = 16 << 20;
 
+/// A collection of so many elements and bytes is read without growing.
+const SMALL_ELEMENTS: usize = 16;
+const SMALL_BYTES: usize = 256;
+
 impl Collection {
     /// Creates an empty collection.
     pub const fn new(kind: Type) -> Self {
@@ -67,7 +71,13 @@ impl Collection {
             + self.stream_state.as_deref().map_or(0, StreamState::memory_bytes)
     }
 
+    /// Returns the bytes of all names and values.
+    pub const fn data_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Appends an element.
+    #[inline]
     pub fn push(&mut self, name: &[u8], value: &[u8]) {
         self.lengths.push([name.len(), value.len()]);
         append_with_yields(&mut self.bytes, name);
@@ -162,9 +172,18 @@ pub(crate) fn read_collection(
     kind: Type,
     total_bytes_max: usize,
 ) -> Result<Value, Error> {
-    let (collection, string_bytes_max) = (Some(Collection::new(kind)), input.string_bytes_max);
-    let mut builder =
-        CollectionBuilder { collection, pending_name: None, string_bytes_max, total_bytes_max };
+    let mut builder = CollectionBuilder {
+        collection: Some(Collection {
+            lengths: Vec::with_capacity(SMALL_ELEMENTS),
+            bytes: Vec::with_capacity(SMALL_BYTES),
+            ..Collection::new(kind)
+        }),
+        name: Vec::new(),
+        awaits_value: false,
+        string_bytes_max: input.string_bytes_max,
+        total_bytes_max,
+    };
+    let string = &mut Vec::new();
     let count = if matches!(code, 1..=5 | 14 | 18) { input.read_len()? } else { 1 };
     for _ in 0..count {
         let unpack = match code {
@@ -175,10 +194,10 @@ pub(crate) fn read_collection(
             18 if input.read_len()? == 2 => input.listpack_decoder,
             _ => packed::decode_unpacked,
         };
-        builder.read(input, unpack)?;
+        builder.read(input, unpack, string)?;
         match code {
             3 => builder.push(&input.read_score_text()?).ok_or(INVALID_COLLECTION)?,
-            4 => builder.read(input, packed::decode_unpacked)?,
+            4 => builder.read(input, packed::decode_unpacked, string)?,
             5 => builder
                 .push_score(f64::from_le_bytes(input.read_array()?))
                 .ok_or(INVALID_COLLECTION)?,
@@ -187,7 +206,7 @@ pub(crate) fn read_collection(
     }
     match builder {
         CollectionBuilder { collection: None, .. } => Ok(Value::TooLarge),
-        CollectionBuilder { collection: Some(collection), pending_name: None, .. } => {
+        CollectionBuilder { collection: Some(collection), awaits_value: false, .. } => {
             Ok(Value::Collection(collection))
         }
         _ => Err(INVALID_COLLECTION),
@@ -200,8 +219,9 @@ const INVALID_COLLECTION: Error = Error::Invalid("collection");
 struct CollectionBuilder {
     /// The collection so far; `None` once it is too large, after which the rest is skipped.
     collection: Option<Collection>,
-    /// An element name that is still waiting for its value or score.
-    pending_name: Option<Vec<u8>>,
+    /// The last element's name, and whether it still waits for its value or score.
+    name: Vec<u8>,
+    awaits_value: bool,
     string_bytes_max: usize,
     total_bytes_max: usize,
 }
@@ -211,15 +231,16 @@ impl CollectionBuilder {
         &mut self,
         input: &mut Input<impl Read>,
         unpack: packed::DecodeFn,
+        string: &mut Vec<u8>,
     ) -> Result<(), Error> {
         if self.collection.is_none() {
             return input.skip_string();
         }
-        let Some(bytes) = input.read_string_up_to(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
+        if !input.read_string_into(input.packed_bytes_max(PACKED_BYTES_MAX), string)? {
             self.collection = None;
             return Ok(());
-        };
-        unpack(&bytes, &mut |text| self.push(text)).ok_or(INVALID_COLLECTION)
+        }
+        unpack(string, &mut |text| self.push(text)).ok_or(INVALID_COLLECTION)
     }
 
     fn push(&mut self, text: &[u8]) -> Option<()> {
@@ -230,8 +251,14 @@ impl CollectionBuilder {
         match collection.kind {
             Type::List => collection.push(&[], text),
             Type::Set => collection.push(text, &[]),
-            _ if self.pending_name.is_none() => self.pending_name = Some(text.to_vec()),
-            Type::Hash | Type::Stream => collection.push(&self.pending_name.take()?, text),
+            _ if !self.awaits_value => {
+                text.clone_into(&mut self.name);
+                self.awaits_value = true;
+            }
+            Type::Hash | Type::Stream => {
+                collection.push(&self.name, text);
+                self.awaits_value = false;
+            }
             Type::SortedSet => self.push_score(str::from_utf8(text).ok()?.parse().ok()?)?,
         }
         Some(())
@@ -239,7 +266,8 @@ impl CollectionBuilder {
 
     fn push_score(&mut self, score: f64) -> Option<()> {
         if let Some(collection) = &mut self.collection {
-            collection.push(&self.pending_name.take()?, &score.to_le_bytes());
+            std::mem::take(&mut self.awaits_value).then_some(())?;
+            collection.push(&self.name, &score.to_le_bytes());
         }
         (!score.is_nan()).then_some(())
     }

@@ -9,17 +9,40 @@ use sunstar_meter::{self as meter, BYTES_BETWEEN_YIELD_CHECKS};
 
 use self::StringEncoding::{Compressed, Integer, Plain};
 use crate::packed::{self, DecodeFn};
-use crate::{CRC, Crc64Digest, Error};
+use crate::{Crc64Digest, Error, new_digest};
 
 /// A byte source that tracks the count and checksum of the bytes read. It never reads ahead.
 pub(crate) struct Input<R> {
     source: R,
-    running_crc: Crc64Digest,
+    /// `None` for a payload, whose checksum is verified beforehand.
+    running_crc: Option<Box<BufferedDigest>>,
     pub(crate) position: u64,
     pub(crate) string_bytes_max: usize,
     pub(crate) listpack_decoder: DecodeFn,
     /// The behaviours enabled by the cluster version. Values of a type that this version lacks are skipped.
     pub(crate) rules: ReplayRules,
+}
+
+/// Gathers the bytes of short reads, because the checksum is fast only over long runs.
+struct BufferedDigest {
+    digest: Crc64Digest,
+    pending: Vec<u8>,
+}
+
+impl BufferedDigest {
+    #[inline]
+    fn update(&mut self, bytes: &[u8]) {
+        if self.pending.len() + bytes.len() > 4 << 10 {
+            return self.flushed().update(bytes);
+        }
+        self.pending.extend_from_slice(bytes);
+    }
+
+    fn flushed(&mut self) -> &mut Crc64Digest {
+        self.digest.update(&self.pending);
+        self.pending.clear();
+        &mut self.digest
+    }
 }
 
 /// The maximum LZF expansion ratio: three bytes decompress to at most 264.
@@ -32,10 +55,15 @@ enum StringEncoding {
 }
 
 impl<R: Read> Input<R> {
+    pub(crate) fn of_file(source: R) -> Self {
+        let crc = BufferedDigest { digest: new_digest(), pending: Vec::new() };
+        Self { running_crc: Some(Box::new(crc)), ..Self::new(source) }
+    }
+
     pub(crate) fn new(source: R) -> Self {
         Self {
             source,
-            running_crc: CRC.digest(),
+            running_crc: None,
             position: 0,
             string_bytes_max: LONG_VALUE_MAX,
             listpack_decoder: packed::decode_listpack,
@@ -43,8 +71,8 @@ impl<R: Read> Input<R> {
         }
     }
 
-    pub(crate) fn checksum(&self) -> u64 {
-        self.running_crc.clone().finalize()
+    pub(crate) fn checksum(&mut self) -> u64 {
+        self.running_crc.as_mut().map_or(0, |crc| crc.flushed().finalize())
     }
 
     pub(crate) fn read_array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
@@ -78,24 +106,38 @@ impl<R: Read> Input<R> {
             253 => Ok(b"nan".into()),
             254 => Ok(b"inf".into()),
             255 => Ok(b"-inf".into()),
-            digits => self.read_bytes(digits.into()),
+            digits => {
+                let mut text = Vec::new();
+                self.read_bytes(digits.into(), &mut text).map(|()| text)
+            }
         }
     }
 
     pub(crate) fn read_string_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
+        let mut string = Vec::new();
+        Ok(self.read_string_into(limit, &mut string)?.then_some(string))
+    }
+
+    /// Replaces the content of `string` with the next string. Skips that and returns false if it exceeds `limit` bytes.
+    pub(crate) fn read_string_into(
+        &mut self,
+        limit: usize,
+        string: &mut Vec<u8>,
+    ) -> Result<bool, Error> {
         match self.read_encoding()? {
-            Integer(number) => Ok(Some(Decimal::new(number).as_slice().to_vec())),
+            Integer(number) => Decimal::new(number).as_slice().clone_into(string),
             Plain(length) => match checked_length(length, limit) {
-                Some(length) => self.read_bytes(length).map(Some),
-                None => self.skip(length).map(|()| None),
+                Some(length) => self.read_bytes(length, string)?,
+                None => return self.skip(length).map(|()| false),
             },
             Compressed { stored_len, original_len: length } => {
                 match checked_length(length, limit) {
-                    Some(length) => self.decompress(stored_len, length).map(Some),
-                    None => self.skip(stored_len).map(|()| None),
+                    Some(length) => *string = self.decompress(stored_len, length, string)?,
+                    None => return self.skip(stored_len).map(|()| false),
                 }
             }
         }
+        Ok(true)
     }
 
     pub(crate) fn skip(&mut self, mut count: u64) -> Result<(), Error> {
@@ -135,40 +177,53 @@ impl<R: Read> Input<R> {
         }
     }
 
-    fn decompress(&mut self, stored: u64, length: usize) -> Result<Vec<u8>, Error> {
+    fn decompress(
+        &mut self,
+        stored_len: u64,
+        length: usize,
+        stored: &mut Vec<u8>,
+    ) -> Result<Vec<u8>, Error> {
         const INVALID_LZF: Error = Error::Invalid("compressed string");
         // Limit the input to twice the output, because at worst LZF adds one control byte per literal byte.
-        let stored = self.read_bytes(checked_length(stored, 2 * length).ok_or(INVALID_LZF)?)?;
+        self.read_bytes(checked_length(stored_len, 2 * length).ok_or(INVALID_LZF)?, stored)?;
         if length > stored.len().saturating_mul(LZF_EXPANSION_MAX) {
             return Err(INVALID_LZF);
         }
         meter::charge(length.min(VALUE_MAX + length / 4) as u64);
-        lzf_rust::decompress_into_vec(&stored, length).map_err(|_| INVALID_LZF)
+        lzf_rust::decompress_into_vec(stored, length).map_err(|_| INVALID_LZF)
     }
 
-    fn read_bytes(&mut self, count: usize) -> Result<Vec<u8>, Error> {
-        let mut bytes = vec![0; count.min(VALUE_MAX)];
-        self.read_exact(&mut bytes)?;
+    fn read_bytes(&mut self, count: usize, bytes: &mut Vec<u8>) -> Result<(), Error> {
+        bytes.resize(count.min(VALUE_MAX), 0);
+        self.read_exact(bytes)?;
         // Grow gradually, so that a corrupt length allocates at most twice the bytes that the input really has.
         while let (start, left @ 1..) = (bytes.len(), count - bytes.len()) {
             if start == bytes.capacity() {
                 bytes.reserve_exact(left.min(start));
             }
-            bytes.resize(bytes.capacity().min(start + left.min(BYTES_BETWEEN_YIELD_CHECKS)), 0);
+            bytes.resize(start + left.min(BYTES_BETWEEN_YIELD_CHECKS), 0);
             self.read_metered(&mut bytes[start..], 8)?;
         }
-        Ok(bytes)
+        Ok(())
     }
 
     /// Reads exactly `bytes.len()` bytes, and charges the command's CPU budget for reading and parsing short strings.
+    #[inline]
     fn read_exact(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.read_metered(bytes, 2)
     }
 
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "most reads are of one byte, which then is no call of `memcpy`"
+    )]
     fn read_metered(&mut self, bytes: &mut [u8], bytes_per_instruction: u64) -> Result<(), Error> {
         self.source.read_exact(bytes)?;
         meter::charge(4 + bytes.len() as u64 / bytes_per_instruction);
-        self.running_crc.update(bytes);
+        if let Some(crc) = &mut self.running_crc {
+            crc.update(bytes);
+        }
         self.position += bytes.len() as u64;
         Ok(())
     }

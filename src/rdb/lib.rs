@@ -53,10 +53,11 @@ const fn has_redis_8_types(version: u16) -> bool {
     version > REDIS_7_4_VERSION && version < VALKEY_VERSION
 }
 
-static CRC: crc::Crc<u64, crc::Table<16>> =
-    crc::Crc::<u64, crc::Table<16>>::new(&crc::CRC_64_REDIS);
+type Crc64Digest = crc_fast::Digest;
 
-type Crc64Digest = crc::Digest<'static, u64, crc::Table<16>>;
+fn new_digest() -> Crc64Digest {
+    Crc64Digest::new(crc_fast::CrcAlgorithm::Crc64Redis)
+}
 
 /// The opcodes that start each part of a file. `value.rs` has the types other than strings.
 mod code {

@@ -11,8 +11,8 @@ use crate::input::Input;
 use crate::output::{push_length, push_string};
 use crate::stream_state::STREAM_V5;
 use crate::{
-    CRC, Collection, Crc64Digest, Error, REDIS_7_4_VERSION, REDIS_8_8_VERSION, VALKEY_VERSION,
-    Value, code, expiring_hash, packed, value,
+    Collection, Crc64Digest, Error, REDIS_7_4_VERSION, REDIS_8_8_VERSION, VALKEY_VERSION, Value,
+    code, expiring_hash, new_digest, packed, value,
 };
 
 /// The maximum number of bytes that a payload adds to its string: type, length, version and checksum.
@@ -35,7 +35,7 @@ pub fn write_long_string<'a>(
     runs: impl Iterator<Item = &'a [u8]>,
     mut write: impl FnMut(&[u8]),
 ) {
-    let (mut head, mut digest) = (vec![code::TYPE_STRING], CRC.digest());
+    let (mut head, mut digest) = (vec![code::TYPE_STRING], new_digest());
     push_length(&mut head, length);
     let mut covered = |bytes: &[u8]| {
         update_crc(&mut digest, bytes);
@@ -75,7 +75,7 @@ fn append_footer(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
 }
 
 fn checksum_of(bytes: &[u8]) -> u64 {
-    let mut digest = CRC.digest();
+    let mut digest = new_digest();
     update_crc(&mut digest, bytes);
     digest.finalize()
 }

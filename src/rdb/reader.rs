@@ -56,7 +56,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// If the header is missing or has an invalid version.
     pub fn new(source: R) -> Result<Self, Error> {
-        let mut input = Input::new(source);
+        let mut input = Input::of_file(source);
         let header: [u8; 9] = input.read_array()?;
         let (digits, known) = match header.strip_prefix(b"VALKEY") {
             Some(digits) => (Some(digits), VALKEY_VERSION..u16::MAX),

@@ -248,7 +248,7 @@ fn only_the_two_known_backlen_encodings_are_accepted() {
 #[test]
 fn restore_before_cluster_version_4_does_not_check_backlens() {
     let mut payload = [b"\x12", &packed_list(16_378, b"\x7f\xff")[..], b"\x0c\0"].concat();
-    payload.extend(CRC.checksum(&payload).to_le_bytes());
+    payload.extend(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Redis, &payload).to_le_bytes());
     let last = |version_max| match payload::read_legacy(&payload, usize::MAX, version_max) {
         Ok(Value::Collection(list)) => list.elements().last().unwrap()[1].to_vec(),
         other => panic!("{other:?}"),

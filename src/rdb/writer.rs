@@ -7,7 +7,7 @@ use std::io::{self, Read, Seek, Write};
 use crate::expiring_hash::{REDIS_HASH_TYPE, VALKEY_HASH_TYPE};
 use crate::output::{ByteSink, push_length, push_string};
 use crate::stream_state::{STREAM_V3, STREAM_V5};
-use crate::{CRC, Collection, CollectionSummary, Crc64Digest, Element, StreamState, code};
+use crate::{Collection, CollectionSummary, Crc64Digest, Element, StreamState, code, new_digest};
 
 /// A buffered writer of RDB version 9, which Redis 5 and later and every Valkey can load.
 pub struct Writer<W> {
@@ -26,7 +26,7 @@ impl<W: Write> Writer<W> {
     pub fn new(sink: W) -> Self {
         let buffer = [&b"REDIS0009"[..], &[code::OP_SELECT_DB, 0]].concat();
         Self {
-            out: BufferedSink { sink, running_crc: CRC.digest(), buffer, write_result: Ok(()) },
+            out: BufferedSink { sink, running_crc: new_digest(), buffer, write_result: Ok(()) },
             database: 0,
             is_for_redis_8_8: false,
             is_for_valkey: false,
@@ -171,7 +171,7 @@ impl<W: Read + Write + Seek> Writer<W> {
             let BufferedSink { sink, running_crc, buffer, .. } = &mut self.out;
             sink.rewind()?;
             sink.write_all(header)?;
-            *running_crc = CRC.digest();
+            *running_crc = new_digest();
             running_crc.update(header);
             while (&mut *sink).take(BUFFER_BYTES as u64).read_to_end(buffer)? > 0 {
                 running_crc.update(buffer);

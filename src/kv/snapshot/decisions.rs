@@ -46,11 +46,11 @@ struct MultiSlotPrepare {
 }
 
 impl CommitDecisions {
-    /// Collects the commit decisions in a backup's next piece. Ignores a malformed piece, which fails when applied.
+    /// Collects the commit decisions in a backup's next piece, which must have been verified.
     pub fn collect_from_backup_piece(&mut self, piece: &[u8]) {
         let is_decision =
             |name: Name<'_>| name.is_internal && name.key.first() == Some(&TXN_DECISION_PREFIX);
-        let Ok(piece) = SlotPiece::parse(piece) else { return };
+        let Ok(piece) = SlotPiece::reread(piece) else { return };
         let slot = piece.header.slot;
         if (piece.header.sequence, piece.header.hash_before) == (0, 0) {
             self.multi_slot_prepares.remove(&slot);

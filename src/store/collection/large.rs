@@ -25,7 +25,8 @@ use super::{deadlines, score, undo_log};
 use crate::encoding::content_hash;
 use crate::relocation::Relocation;
 use crate::tree::{
-    Growth, Item, Key, LazyFreeHandle, Leaf, NewItem, PartialItem, Tree, TreeSearch, hash_long_name,
+    Growth, Item, Key, LazyFreeHandle, Leaf, NewItem, PartialItem, SEARCH_BATCH, Tree, TreeSearch,
+    hash_long_name,
 };
 
 const NAME_HASH_SEED: u64 = 0x3c6e_f372_fe94_f82b;
@@ -110,7 +111,7 @@ impl LargeCollection {
         Self { kind, items, secondary_index, totals, partial_item, lazy_free_handle, undo_log }
     }
 
-    /// Builds a set or sorted set from its items in the order of their keys, and a sorted set's again in that of their scores.
+    /// Builds a collection from its items in the order of their keys, and a sorted set's again in that of their scores.
     pub(super) fn from_sorted<'a>(
         kind: Kind,
         items: impl Iterator<Item = Item<'a>>,
@@ -118,9 +119,9 @@ impl LargeCollection {
     ) -> Self {
         let charge = |item: &Item<'_>| meter::charge_bytes(BULK_LOAD_CPU_COST, 2 * item.size());
         let mut large = Self::new(kind);
-        let totals = &mut large.totals;
+        let (growth, totals) = (large.growth(), &mut large.totals);
         let items = items.inspect(charge).inspect(|&item| totals.add(item, item_hash(item)));
-        large.items.append_sorted(items, Growth::Anywhere);
+        large.items.append_sorted(items, growth);
         large.secondary_index.append_sorted(by_score.inspect(charge), Growth::Anywhere);
         large
     }
@@ -185,6 +186,10 @@ impl LargeCollection {
 
     pub(super) const fn is_list_or_stream(&self) -> bool {
         matches!(self.kind, Kind::List | Kind::Stream)
+    }
+
+    const fn growth(&self) -> Growth {
+        if self.is_list_or_stream() { Growth::AtTheEnds } else { Growth::Anywhere }
     }
 
     pub(crate) fn begin_undo_log(&mut self, log: Box<UndoLog>) {
@@ -273,8 +278,7 @@ impl LargeCollection {
                 log.record_insert(item);
             }
         }
-        let growth = if self.is_list_or_stream() { Growth::AtTheEnds } else { Growth::Anywhere };
-        self.items.append_sorted(run.iter().copied(), growth);
+        self.items.append_sorted(run.iter().copied(), self.growth());
         if self.kind == Kind::SortedSet {
             for item in &mut *run {
                 *item = score_keyed_item(*item);
@@ -284,8 +288,13 @@ impl LargeCollection {
             if run.first().is_some_and(|first| index.ends_before(first.key())) {
                 index.append_sorted(run.iter().copied(), Growth::Anywhere);
             } else {
-                for &item in &*run {
-                    index.put(item, &mut |_| {});
+                for batch in run.chunks(SEARCH_BATCH) {
+                    let mut searches: [_; SEARCH_BATCH] =
+                        std::array::from_fn(|at| TreeSearch::begin(index, batch.get(at)?.key()));
+                    TreeSearch::prefetch_paths(&mut searches);
+                    for &item in batch {
+                        index.put(item, &mut |_| {});
+                    }
                 }
             }
         }
@@ -558,6 +567,11 @@ pub(super) fn tree_key(kind: Kind, name: &[u8]) -> Key<'_> {
 #[inline]
 pub(super) fn name_keyed_item(kind: Kind, Element { name, value }: Element<'_>) -> Item<'_> {
     Item { order: tree_key(kind, name).0, name, value }
+}
+
+/// Returns the item that `value` becomes when it is pushed behind `rank` others that were pushed to a new list.
+pub(super) const fn list_item(rank: u64, value: &[u8]) -> Item<'_> {
+    Item { order: FIRST_LIST_SORT_KEY + rank * LIST_SORT_KEY_GAP, name: &[], value }
 }
 
 fn score_keyed_item(item: Item<'_>) -> Item<'_> {

@@ -120,6 +120,20 @@ impl<'a> Members<'a> {
         Self { kind, list: Vec::with_capacity(SMALL_RESULT), name_bytes: 0 }
     }
 
+    /// Takes names and scores in the order of their ranks. Returns `None` if a name is repeated.
+    pub(super) fn from_unsorted(
+        kind: Kind,
+        members: impl ExactSizeIterator<Item = (&'a [u8], f64)>,
+    ) -> Option<Self> {
+        let mut all = Self { kind, list: Vec::with_capacity(members.len()), name_bytes: 0 };
+        for (rank, (name, score)) in members.enumerate() {
+            let item = name_keyed_item(kind, Element { name, value: &[] });
+            all.push(Member { score, ..member_of_item((rank, item)) });
+        }
+        sort(&mut all.list, Member::compare);
+        all.list.array_windows().all(|[one, other]| one.compare(other).is_lt()).then_some(all)
+    }
+
     /// Adds a member that follows all others.
     #[inline]
     pub fn push(&mut self, member: Member<'a>) {
@@ -220,8 +234,8 @@ fn member_of_item((rank, item): (usize, Item<'_>)) -> Member<'_> {
     Member { order: item.order, name, score: score::decode(value), rank }
 }
 
-/// Sorts items of which no two are equal, and yields meanwhile. The charge depends only on their number.
-fn sort<T>(items: &mut [T], order: impl Fn(&T, &T) -> Ordering) {
+/// Sorts items, equal ones in any order, and yields meanwhile. The charge depends only on their number.
+pub(super) fn sort<T>(items: &mut [T], order: impl Fn(&T, &T) -> Ordering) {
     meter::charge(items.len() as u64 * u64::from(items.len().max(1).ilog2()));
     if items.len() <= packed::ELEMENTS_MAX {
         return items.sort_unstable_by(order);

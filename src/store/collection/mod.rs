@@ -6,6 +6,7 @@
 //!
 //! Each operation is charged to the meter, by elements and bytes and never by a tree's shape.
 
+mod bulk_load;
 mod deadline_order;
 mod deadlines;
 mod element;
@@ -17,6 +18,7 @@ mod members;
 mod packed;
 mod packing;
 mod parts;
+mod prefetch;
 mod rdb;
 mod rdb_parts;
 mod score;
@@ -34,7 +36,7 @@ pub(crate) use self::parts::{
     PART_BYTES_MAX, encode_string_part, keyed_collection_hash, keyed_string_hash,
 };
 pub use self::parts::{ValueDiffCursor, ValueFormat};
-pub(crate) use self::rdb_parts::{ForEachValuePartFn, write_collection};
+pub(crate) use self::rdb_parts::{ForEachValuePartFn, write_collection, write_packed};
 pub use self::stream::{
     Consumer, ConsumerId, Delivery, EntryFields, EntryFinder, LagCounters, PendingUpdate,
     StreamEntry, StreamGroup, StreamHeader,

@@ -31,7 +31,7 @@ const PART_TARGET_BYTES: usize = 512 << 10;
 const LEAVES_PER_PART_MAX: usize = 4_096;
 
 /// The most items that are appended together. Their references then stay in the CPU's cache.
-const RUN_ITEMS_MAX: usize = 4_096;
+const RUN_ITEMS_MAX: usize = 16 << 10;
 
 /// The maximum size of one segment of a serialized value: the target size plus the largest unchunked element.
 pub(crate) const PART_BYTES_MAX: usize = PART_TARGET_BYTES + 2 * VALUE_MAX + 16;
@@ -130,7 +130,7 @@ impl ValueFormat {
         match self {
             Self::String | Self::Packed(_) => false,
             Self::FirstPart(kind) | Self::NextPart(kind) => {
-                decode_changes(kind, value).any(|change| matches!(change, LongItemChunk(_)))
+                any_change(kind, value, |change| matches!(change, LongItemChunk(_)))
             }
             Self::FirstStringPart | Self::NextStringPart => true,
         }
@@ -159,24 +159,43 @@ impl ValueFormat {
     }
 
     /// Validates an untrusted value and returns its format, or `None` if it is malformed.
-    pub fn validate(flags: u8, mut value: &[u8]) -> Option<Self> {
+    pub fn validate(flags: u8, value: &[u8]) -> Option<Self> {
+        Self::from_flags(flags).filter(|format| format.is_valid(value))
+    }
+
+    /// The inverse of [`Self::flags`]. It ignores the bits outside of the mask.
+    #[inline]
+    pub(crate) fn from_flags(flags: u8) -> Option<Self> {
         let kind = match flags & Self::FLAGS_MASK {
+            0 => return Some(Self::String),
             0x60 | 0x70 => Kind::Stream,
-            0x64 => return StringPart::parse(value).map(|_| Self::FirstStringPart),
-            0x74 => return StringPart::parse(value).map(|_| Self::NextStringPart),
-            0x40.. => return None,
+            0x64 => return Some(Self::FirstStringPart),
+            0x74 => return Some(Self::NextStringPart),
+            ..0x10 | 0x40.. => return None,
             _ => Kind::PACKABLE[usize::from(flags >> 2 & 3)],
         };
-        let format = match flags & 0x30 {
-            0 => return (flags & Self::FLAGS_MASK == 0).then_some(Self::String),
-            0x10 => return is_valid_packed(kind, value).then_some(Self::Packed(kind)),
+        Some(match flags & 0x30 {
+            0x10 => Self::Packed(kind),
             0x20 => Self::FirstPart(kind),
             _ => Self::NextPart(kind),
-        };
-        while !value.is_empty() {
-            decode_item_change(kind, &mut value)?;
+        })
+    }
+
+    /// Returns whether an untrusted value is well formed.
+    pub(crate) fn is_valid(self, mut value: &[u8]) -> bool {
+        match self {
+            Self::String => true,
+            Self::Packed(kind) => is_valid_packed(kind, value),
+            Self::FirstStringPart | Self::NextStringPart => StringPart::parse(value).is_some(),
+            Self::FirstPart(kind) | Self::NextPart(kind) => loop {
+                if value.is_empty() {
+                    return true;
+                }
+                if decode_item_change(kind, &mut value).is_none() {
+                    return false;
+                }
+            },
         }
-        Some(format)
     }
 
     /// Returns what `value` adds to the content hash if it replaces no element. `key` is the hash of the key's name.
@@ -199,10 +218,10 @@ impl ValueFormat {
     pub fn only_adds_elements(self, value: &[u8]) -> bool {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return true };
         !value.is_empty()
-            && decode_changes(kind, value).all(|change| match change {
-                Put(_) => true,
-                Remove(_) => false,
-                LongItemChunk(chunk) => chunk.header.is_put,
+            && !any_change(kind, value, |change| match change {
+                Put(_) => false,
+                Remove(_) => true,
+                LongItemChunk(chunk) => !chunk.header.is_put,
             })
     }
 }
@@ -490,6 +509,17 @@ fn encode_item_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>)
         out.extend_from_slice(&item.order.to_le_bytes());
     }
     packed::push_element(kind, item.into(), out);
+}
+
+/// Unlike a search through [`decode_changes`], this hashes no name unless `is_wanted` looks at an item's order.
+#[inline]
+fn any_change(kind: Kind, mut part: &[u8], is_wanted: impl Fn(ItemChange<'_>) -> bool) -> bool {
+    while let Some(change) = decode_item_change(kind, &mut part) {
+        if is_wanted(change) {
+            return true;
+        }
+    }
+    false
 }
 
 fn decode_changes(kind: Kind, mut part: &[u8]) -> impl Iterator<Item = ItemChange<'_>> {

@@ -8,6 +8,7 @@ use sunstar_rdb::{StreamId, Type};
 use super::element::Kind;
 use super::stream::StreamHeader;
 use super::value::Collection;
+use crate::allocation::MemoryCost;
 
 impl Kind {
     pub(super) const fn to_rdb(self) -> Type {
@@ -56,22 +57,28 @@ impl Collection<'_> {
         out
     }
 
-    /// Converts from RDB, calling `check` after each element. Returns `None` if `source` is empty or repeats a name.
+    /// Converts from RDB. `check` is told how much memory that takes as it grows. Returns `None` if `source` is empty or repeats a name.
     ///
     /// # Errors
     /// The first error of `check`.
     pub fn from_rdb<E>(
         source: &rdb::Collection,
         rules: ReplayRules,
-        check: impl Fn(&Self) -> Result<(), E>,
+        check: impl Fn(MemoryCost) -> Result<(), E>,
     ) -> Result<Option<Self>, E> {
-        let mut own = Self::new(match source.kind() {
+        let kind = match source.kind() {
             Type::List => Kind::List,
             Type::Set => Kind::Set,
             Type::SortedSet => Kind::SortedSet,
             Type::Hash => Kind::Hash,
             Type::Stream => Kind::Stream,
-        });
+        };
+        if rules.restores_in_one_piece() && kind != Kind::Stream && !source.has_field_ttls() {
+            check(MemoryCost::same_in_all_versions(Self::bulk_load_bytes(kind, source) as u64))?;
+            let built = Self::from_elements(kind, source).filter(|it| !it.is_empty());
+            return built.map(|it| check(it.memory_cost()).map(|()| it)).transpose();
+        }
+        let (mut own, check) = (Self::new(kind), |it: &Self| check(it.memory_cost()));
         for ([name, value], deadline) in source.elements().zip(source.field_expiries()) {
             match own.kind {
                 Kind::List => own.insert(own.len(), value),

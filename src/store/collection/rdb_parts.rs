@@ -1,13 +1,13 @@
-//! Streams a large collection from its transfer encoding to an RDB file, without building it in memory.
+//! Streams a collection from its transfer encoding to an RDB file, without building it in memory.
 
 use std::io::{self, Write};
 
-use sunstar_rdb::{self as rdb, CollectionSummary, StreamState, Writer};
+use sunstar_rdb::{self as rdb, CollectionSummary, CollectionWriter, StreamState, Writer};
 
 use super::element::{Element, Kind};
 use super::parts::CollectionPartDecoder;
 use super::value::Collection;
-use super::{deadlines, stream};
+use super::{deadlines, int_set, packed, score, stream};
 use crate::tree::Item;
 
 /// The most entries of a stream that are unpacked at a time.
@@ -38,17 +38,42 @@ pub(crate) fn write_collection(
     let state = StreamState::default();
     let mut open = writer.begin_collection(key, &summary, &state, expiry_ms);
     read_items(kind, parts, &mut |items| {
-        let mut batch = rdb_elements(kind, items, ahead_ms);
-        if kind != Kind::SortedSet {
-            return open.write_elements(batch);
-        }
-        batch.try_for_each(|member| {
-            let score = Element { name: member.name, value: member.value }.score();
-            let element = rdb::Element { value: &score.to_le_bytes(), ..member };
-            open.write_elements([element].into_iter())
-        })
+        write_elements(&mut open, kind, rdb_elements(kind, items, ahead_ms))
     })?;
     open.end(&state).map(|()| false)
+}
+
+/// Writes a small collection, as it is stored, to an RDB file.
+pub(crate) fn write_packed(
+    writer: &mut Writer<impl Write>,
+    key: &[u8],
+    expiry_ms: Option<i64>,
+    kind: Kind,
+    value: &[u8],
+) -> io::Result<()> {
+    let decompressed = int_set::is_compressed(value).then(|| int_set::decompress(value));
+    let elements = packed::elements(kind, decompressed.as_deref().unwrap_or(value))
+        .map(|Element { name, value }| rdb::Element { name, value, deadline: 0 });
+    let (mut summary, state) = (CollectionSummary::new(kind.to_rdb()), StreamState::default());
+    summary.add_elements(elements.clone());
+    let mut open = writer.begin_collection(key, &summary, &state, expiry_ms);
+    write_elements(&mut open, kind, elements)?;
+    open.end(&state)
+}
+
+/// Writes elements whose scores have their internal encoding.
+fn write_elements<'a>(
+    open: &mut CollectionWriter<'_, impl Write>,
+    kind: Kind,
+    mut elements: impl Iterator<Item = rdb::Element<'a>>,
+) -> io::Result<()> {
+    if kind != Kind::SortedSet {
+        return open.write_elements(elements);
+    }
+    elements.try_for_each(|member| {
+        let value = &score::decode(member.value).to_le_bytes();
+        open.write_elements([rdb::Element { value, ..member }].into_iter())
+    })
 }
 
 fn write_stream(

@@ -38,9 +38,6 @@ macro_rules! for_each_step {
 }
 pub(super) use for_each_step;
 
-/// A collection of up to this many elements stays in the CPU cache while in use, so it needs no prefetching.
-const UNPREFETCHED_ELEMENTS_MAX: usize = 8 << 10;
-
 /// The longest element name that is prefetched. Hashing a longer name costs more than the cache miss.
 const ELEMENT_NAME_BYTES_MAX: usize = 256;
 
@@ -146,7 +143,7 @@ fn prefetch_elements<'c>(
     let guesses: [_; PREFETCH_BATCH] =
         array::from_fn(|at| ElementToPrefetch::from_call(entries[at]?, call_at(at)));
     let mut by_name = guesses.map(|it| it?.collection.search_for_element(it?.name));
-    prefetch_tree_paths(&mut by_name);
+    TreeSearch::prefetch_paths(&mut by_name);
     let has_scores = || guesses.iter().flatten().any(|it| it.likely_new_score.is_some());
     if access == AccessKind::Write && has_scores() {
         // A new score moves the member from one leaf of the index to another.
@@ -160,16 +157,7 @@ fn prefetch_elements<'c>(
             both[0] = member.and_then(|item| collection.search_score_index(item));
             both[1] = collection.search_for_score(score, name);
         }
-        prefetch_tree_paths(&mut by_score);
-    }
-}
-
-/// Advances all tree searches to their leaves in lockstep, one level at a time.
-fn prefetch_tree_paths(searches: &mut [Option<TreeSearch<'_>>]) {
-    let mut has_more = true;
-    while has_more {
-        searches.iter().flatten().for_each(TreeSearch::prefetch);
-        has_more = searches.iter_mut().flatten().fold(false, |any, it| it.descend() | any);
+        TreeSearch::prefetch_paths(&mut by_score);
     }
 }
 
@@ -183,9 +171,7 @@ struct ElementToPrefetch<'a> {
 
 impl<'a> ElementToPrefetch<'a> {
     fn from_call(entry: &'a Entry, call: &'a [u8]) -> Option<Self> {
-        let collection = entry
-            .as_large_collection()
-            .filter(|collection| collection.len() > UNPREFETCHED_ELEMENTS_MAX)?;
+        let collection = entry.as_large_collection().filter(|it| it.is_worth_prefetching())?;
         let behind_key = leading_arguments(call).skip_while(|it| *it != entry.key()).skip(1);
         let mut short = behind_key.take_while(|it| it.len() <= ELEMENT_NAME_BYTES_MAX);
         let (before, name) = match collection.kind() {

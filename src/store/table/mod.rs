@@ -385,6 +385,12 @@ impl Table {
         }
     }
 
+    /// Like [`Self::prefetch_for_walk`], from the entry number `at` of a block.
+    #[inline]
+    pub(crate) fn prefetch_for_block_walk(&self, block: usize, at: usize) {
+        self.prefetch_for_walk(block * CHUNK_LEN + at);
+    }
+
     /// Prefetches what a walk through all entries reads some steps after `position`.
     #[inline]
     pub fn prefetch_for_walk(&self, position: usize) {

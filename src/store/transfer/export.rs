@@ -210,6 +210,7 @@ impl SlotPieceProducer {
                 Some(DiffPhase::OldKeys(block, at + 1))
             }
             DiffPhase::NewKeys(block, at, progress) => {
+                to.prefetch_for_block_walk(block, at);
                 let Some(entry) = to.entries_in_block(block).get(at) else {
                     return Some(DiffPhase::CheckBlockUnchanged(block + 1));
                 };

@@ -257,6 +257,12 @@ impl<'a> EntryChange<'a> {
         }
     }
 
+    /// Reads a change without looking into its value.
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "a call would return the change in memory, which takes as long as reading it"
+    )]
     fn read(reader: &mut Reader<'a>, format: u16) -> Result<Self, SlotPieceError> {
         let (is_typed, is_long) = (format >= FORMAT_V3, format >= FORMAT_V4);
         let [kind, flags] = reader.take_array()?;
@@ -288,17 +294,27 @@ impl<'a> EntryChange<'a> {
         let name = name_of(reader.take(key_length)?)?;
         let meta = KeyMeta { version, expiry };
         let value = reader.take(value_length)?;
-        let form = ValueFormat::validate(flags, value)
-            .filter(|form| is_long || !form.needs_cluster_version_4(value));
-        let form = form.filter(|form| format >= FORMAT_V5 || !form.needs_cluster_version_5(value));
-        let form = form.filter(|form| format >= FORMAT_V6 || !form.needs_cluster_version_6(value));
-        let form = form.ok_or(SlotPieceError::BadCollection)?;
+        let format = ValueFormat::from_flags(flags).ok_or(SlotPieceError::BadCollection)?;
+        Ok(Self::Put { name, meta, format, value })
+    }
+
+    /// Checks that the value is well formed, and that a piece of this `format` may have it.
+    #[inline]
+    fn check_value(&self, format: u16) -> Result<(), SlotPieceError> {
+        let Self::Put { name, format: form, value, .. } = *self else { return Ok(()) };
+        if !form.is_valid(value)
+            || format < FORMAT_V4 && form.needs_cluster_version_4(value)
+            || format < FORMAT_V5 && form.needs_cluster_version_5(value)
+            || format < FORMAT_V6 && form.needs_cluster_version_6(value)
+        {
+            return Err(SlotPieceError::BadCollection);
+        }
         if matches!(form, ValueFormat::FirstStringPart | ValueFormat::NextStringPart)
             && !name.is_internal
         {
             read_length(&mut Reader(value), LONG_VALUE_MAX)?;
         }
-        Ok(Self::Put { name, meta, format: form, value })
+        Ok(())
     }
 
     fn min_format(&self) -> u16 {
@@ -363,19 +379,29 @@ impl<'a> SlotPiece<'a> {
         bytes: &'a [u8],
         mut visit: impl FnMut(EntryChange<'a>),
     ) -> Result<Self, SlotPieceError> {
-        let mut reader = Reader(bytes);
-        let header = SlotPieceHeader::read(&mut reader)?;
-        let (encoded_changes, format) =
-            (reader.0, format_version(bytes).expect("the header was read"));
+        let piece = Self::reread(bytes)?;
+        let (mut reader, slot) = (Reader(piece.encoded_changes), piece.header.slot);
         while !reader.0.is_empty() {
-            let change = EntryChange::read(&mut reader, format)?;
+            let change = EntryChange::read(&mut reader, piece.format)?;
+            change.check_value(piece.format)?;
             let name = change.name();
-            if !name.is_internal && Slot::of_key(name.key) != header.slot {
-                return Err(SlotPieceError::BadKey(header.slot));
+            if !name.is_internal && Slot::of_key(name.key) != slot {
+                return Err(SlotPieceError::BadKey(slot));
             }
             visit(change);
         }
-        Ok(Self { header, format, encoded_changes })
+        Ok(piece)
+    }
+
+    /// Takes bytes that [`Self::parse`] has accepted before, and reads only their header.
+    ///
+    /// # Errors
+    /// If the header is malformed.
+    pub fn reread(bytes: &'a [u8]) -> Result<Self, SlotPieceError> {
+        let mut reader = Reader(bytes);
+        let header = SlotPieceHeader::read(&mut reader)?;
+        let format = format_version(bytes).expect("the header was read");
+        Ok(Self { header, format, encoded_changes: reader.0 })
     }
 
     /// Returns the minimum cluster version that can apply this piece.
@@ -391,7 +417,7 @@ impl<'a> SlotPiece<'a> {
     }
 
     /// Returns the piece's changes, in order.
-    pub fn entry_changes(&self) -> impl Iterator<Item = EntryChange<'a>> {
+    pub fn entry_changes(&self) -> impl Iterator<Item = EntryChange<'a>> + use<'a> {
         let (mut reader, format) = (Reader(self.encoded_changes), self.format);
         std::iter::from_fn(move || EntryChange::read(&mut reader, format).ok())
     }

@@ -11,10 +11,10 @@ use sunstar_rdb::Writer;
 
 use super::piece::{EntryChange, SlotPiece, SlotPieceError};
 use super::slot_content::SlotContent;
-use crate::collection::{ForEachValuePartFn, ValueFormat, write_collection};
+use crate::collection::{ForEachValuePartFn, ValueFormat, write_collection, write_packed};
 use crate::indexes::DatabaseMap;
 use crate::string::StringPart;
-use crate::table::{Entry, KeyMeta};
+use crate::table::KeyMeta;
 use crate::tree::LazyFreeHandle;
 
 /// How much of a slot stays in memory after the first scan, so that most slots are read only once.
@@ -33,7 +33,7 @@ pub struct StreamingSlotExport<'a> {
 }
 
 impl<'a> StreamingSlotExport<'a> {
-    /// Scans the pieces once to load the internal records and count the keys. Their hashes must have been checked.
+    /// Scans the pieces once to load the internal records and count the keys. They and their hashes must have been checked.
     ///
     /// # Errors
     /// If a piece cannot be read.
@@ -48,8 +48,8 @@ impl<'a> StreamingSlotExport<'a> {
         let mut bytes_read = 0;
         for number in 0.. {
             let Some(bytes) = piece_source(number)? else { break };
-            let piece =
-                SlotPiece::parse_with(&bytes, |it| export.scan(it)).map_err(invalid_data)?;
+            let piece = SlotPiece::reread(&bytes).map_err(invalid_data)?;
+            piece.entry_changes().for_each(|it| export.scan(it));
             if piece.header.ends_round {
                 export.restorable_digest =
                     export.restorable_digest.wrapping_add(piece.header.hash_after);
@@ -134,10 +134,8 @@ impl<'a> StreamingSlotExport<'a> {
                 writer.select_database(database);
                 match format {
                     ValueFormat::String => writer.write_string(name.key, value, unix_expiry)?,
-                    ValueFormat::Packed(_) => {
-                        let entry = Entry::from_part(format, value);
-                        let small = entry.collection().expect("it is packed").to_rdb();
-                        writer.write_collection(name.key, &small, unix_expiry)?;
+                    ValueFormat::Packed(kind) => {
+                        write_packed(writer, name.key, unix_expiry, kind, value)?;
                     }
                     ValueFormat::FirstPart(kind) => {
                         if write_collection(writer, name.key, unix_expiry, kind, parts, ahead_ms)? {
@@ -164,8 +162,8 @@ impl<'a> StreamingSlotExport<'a> {
             let kept = self.first_pieces.get(number);
             let read = if kept.is_some() { None } else { (self.piece_source)(number)? };
             let Some(bytes) = kept.or(read.as_ref()) else { break };
-            let mut changes = Vec::new();
-            SlotPiece::parse_with(bytes, |it| changes.push(it)).map_err(invalid_data)?;
+            let changes: Vec<_> =
+                SlotPiece::reread(bytes).map_err(invalid_data)?.entry_changes().collect();
             if !visit(number, &changes)? {
                 break;
             }

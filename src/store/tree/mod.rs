@@ -18,7 +18,7 @@ pub(crate) use self::item::{Item, Key};
 pub(crate) use self::lazy_free::{LazyFreeHandle, LazyFreeQueue};
 pub(crate) use self::leaf::Leaf;
 pub(crate) use self::long_item::{Chunk, ItemHeader, PartialItem, hash_long_name};
-pub(crate) use self::search::TreeSearch;
+pub(crate) use self::search::{SEARCH_BATCH, TreeSearch};
 pub(crate) use self::short_bytes::ShortBytes;
 
 #[cfg(test)]

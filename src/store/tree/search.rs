@@ -5,6 +5,9 @@ use super::btree::Tree;
 use super::item::{Item, Key};
 use super::leaf::Leaf;
 
+/// How many searches in one tree advance together.
+pub(crate) const SEARCH_BATCH: usize = 16;
+
 /// The node that a search for a key has reached.
 #[derive(Clone, Copy)]
 pub(crate) struct TreeSearch<'a> {
@@ -17,9 +20,18 @@ impl<'a> TreeSearch<'a> {
         Some(Self { node: tree.root.as_ref()?, key })
     }
 
+    /// Advances all searches to their leaves in lockstep, one level at a time.
+    pub(crate) fn prefetch_paths(searches: &mut [Option<Self>]) {
+        let mut has_more = true;
+        while has_more {
+            searches.iter().flatten().for_each(Self::prefetch);
+            has_more = searches.iter_mut().flatten().fold(false, |any, it| it.descend() | any);
+        }
+    }
+
     /// Prefetches the node that the next step reads.
     #[inline]
-    pub(crate) fn prefetch(&self) {
+    fn prefetch(&self) {
         match self.node {
             Node::Branch(branch) => branch.prefetch(),
             Node::Leaf(Leaf::Block(block)) => block.prefetch(),
@@ -29,7 +41,7 @@ impl<'a> TreeSearch<'a> {
 
     /// Moves the search one level down the tree. Returns false if it is already at a leaf.
     #[inline]
-    pub(crate) fn descend(&mut self) -> bool {
+    fn descend(&mut self) -> bool {
         let Node::Branch(branch) = self.node else { return false };
         self.node = branch.node(branch.child_for(self.key));
         true

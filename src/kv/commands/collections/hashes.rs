@@ -42,7 +42,11 @@ pub(crate) const fn handler(id: HashCommand) -> Handler {
 fn hset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (pairs, []) = args[2..].as_chunks() else { return Err(wrong_arity(args[0])) };
     let added = space.modify_collection(args[1], Hash, |hash| {
-        pairs.iter().filter(|[field, value]| hash.put(field, value)).count()
+        let added = pairs.iter().enumerate().filter(|&(at, [field, value])| {
+            hash.prefetch_from(at, |at| Some((pairs.get(at)?[0], None)));
+            hash.put(field, value)
+        });
+        added.count()
     })?;
     match args.id() {
         Id::HSET => reply.integer_usize(added),

@@ -30,7 +30,11 @@ pub(crate) const fn handler(id: SetCommand) -> Handler {
 
 fn sadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.integer_usize(space.modify_collection(args[1], Set, |set| {
-        args[2..].iter().filter(|it| set.add(it)).count()
+        let added = args[2..].iter().enumerate().filter(|&(at, member)| {
+            set.prefetch_from(at, |at| Some((args.get(2 + at)?, None)));
+            set.add(member)
+        });
+        added.count()
     })?);
     Ok(())
 }

@@ -65,10 +65,12 @@ pub(crate) fn zadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let first = float::parse_strict(first).ok_or(NOT_A_FLOAT)?;
     let further: Option<Vec<f64>> =
         further.iter().map(|[score, _]| float::parse_strict(score)).collect();
-    let scores = std::iter::once(first).chain(further.ok_or(NOT_A_FLOAT)?);
+    let further = further.ok_or(NOT_A_FLOAT)?;
+    let scores = std::iter::once(first).chain(further.iter().copied());
     space.modify_collection(args[1], SortedSet, |set| {
         let (mut count, mut new) = (0, None);
-        for ([_, member], input) in pairs.iter().zip(scores) {
+        for (at, ([_, member], input)) in pairs.iter().zip(scores).enumerate() {
+            set.prefetch_from(at, |at| Some((pairs.get(at)?[1], Some(further[at - 1]))));
             let old = set.score(member);
             new = options.new_score(old, input)?;
             if let Some(score) = new.filter(|_| new != old) {

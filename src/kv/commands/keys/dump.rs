@@ -111,11 +111,9 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Outcome<DecodedValue> {
             collection.shift_expiries(-space.wall_offset_ms());
             work::check_work_limits(collection.elements().len())?;
             let expansion = expansion(collection.memory_bytes());
-            let check = |it: &Collection<'_>| {
-                let decoded_bytes = to_usize(it.memory_cost().bytes_for(space.rules()));
-                space.check_working_memory(decoded_bytes + expansion)
-            };
-            let decoded = Collection::from_rdb(&collection, rules, check)?;
+            let decoded = Collection::from_rdb(&collection, rules, |cost| {
+                space.check_working_memory(to_usize(cost.bytes_for(rules)) + expansion)
+            })?;
             decoded.map(DecodedValue::Collection).ok_or(BAD_FORMAT)
         }
         // Decoding stopped at the memory limit, so the real size is unknown. Ask for twice the limit as a guess.
