@@ -6,14 +6,15 @@ use crate::files::{FILE_BYTES_MAX, FileError, MAGIC};
 
 const FORMAT_VERSION: [u8; 4] = 2_u32.to_le_bytes();
 
-/// The Zstandard level: fast enough for one thread to compress what several nodes send at the default backup rate.
+/// The Zstandard level. Compression is the largest cost of a backup, and higher levels gain little on keys and values.
 /// Levels from 4 on may need an algorithm that `.cargo/config.toml` leaves out of the build.
-const ZSTD_LEVEL: i32 = 3;
+const ZSTD_LEVEL: i32 = 1;
 
 /// Compresses the contents of a backup file.
 pub fn compress_file(part: &[u8]) -> Vec<u8> {
-    let mut file = [&MAGIC[..], &FORMAT_VERSION, &compress_frame(part)].concat();
-    file.extend(crc32c(&file).to_le_bytes());
+    let mut file = [&MAGIC[..], &FORMAT_VERSION, &compress_frame(part), &[0; 4]].concat();
+    let (body, checksum) = file.split_last_chunk_mut().expect("it has room for one");
+    *checksum = crc32c(body).to_le_bytes();
     file
 }
 

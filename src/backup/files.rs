@@ -5,6 +5,7 @@ use std::ops::Range;
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, SLOT_COUNT, Slot, WallTime};
 use sunstar_kv::{SlotPieceError, SlotPieceSummary};
+use sunstar_store::transfer::SlotPiece;
 use sunstar_wire::WireError;
 use sunstar_wire::backup::{FieldReader, SlotClockOffsets, push_blob};
 
@@ -90,14 +91,36 @@ impl BackupFile<'_> {
         if crc32c(body) != checksum {
             return Err(FileError::BadChecksum);
         }
-        let (mut fields, mut pieces) =
-            (FieldReader(body.get(HEADER_BYTES..).ok_or(FileError::BadMagic)?), Vec::new());
-        while !fields.0.is_empty() {
-            if let (KIND_PIECE, piece) = (fields.u8()?, fields.blob()?) {
-                pieces.push((SlotPieceSummary::parse(piece)?.slot, piece));
-            }
-        }
-        Ok(pieces)
+        Self::verified_pieces(bytes)
+    }
+
+    /// Returns the slot pieces of a file that this process has written or verified, and held since.
+    ///
+    /// # Errors
+    /// If it is no such file.
+    pub fn verified_pieces(bytes: &[u8]) -> Result<Vec<(Slot, &[u8])>, FileError> {
+        pieces_of(bytes).map(|piece| Ok((SlotPiece::reread(piece)?.header.slot, piece))).collect()
+    }
+}
+
+/// Returns the pieces of a file, up to its first malformed record.
+fn pieces_of(file: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let records = file.get(HEADER_BYTES..file.len().saturating_sub(size_of::<u32>()));
+    let mut fields = FieldReader(records.unwrap_or_default());
+    std::iter::from_fn(move || Some((fields.u8().ok()?, fields.blob().ok()?)))
+        .filter_map(|(kind, record)| (kind == KIND_PIECE).then_some(record))
+}
+
+/// A file whose pieces are checked and hashed. That is most of the work of verifying it, and needs no other file.
+pub struct SummarizedFile {
+    bytes: Vec<u8>,
+    summaries: Vec<Result<SlotPieceSummary, SlotPieceError>>,
+}
+
+impl SummarizedFile {
+    /// Checks and hashes the pieces. Only a [`Verifier`] reports what is wrong with them.
+    pub fn new(bytes: Vec<u8>) -> Self {
+        Self { summaries: pieces_of(&bytes).map(SlotPieceSummary::parse).collect(), bytes }
     }
 }
 
@@ -207,11 +230,33 @@ impl Verifier {
     /// # Errors
     /// If the file is damaged. The verifier must not be used afterwards.
     pub fn read<'a>(&mut self, bytes: &'a [u8]) -> Result<BackupFile<'a>, FileError> {
+        self.read_with(bytes, pieces_of(bytes).map(SlotPieceSummary::parse))
+    }
+
+    /// Like [`Self::read`].
+    ///
+    /// # Errors
+    /// See `read`.
+    pub fn read_summarized<'a>(
+        &mut self,
+        file: &'a SummarizedFile,
+    ) -> Result<BackupFile<'a>, FileError> {
+        self.read_with(&file.bytes, file.summaries.iter().copied())
+    }
+
+    fn read_with<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        mut summaries: impl Iterator<Item = Result<SlotPieceSummary, SlotPieceError>>,
+    ) -> Result<BackupFile<'a>, FileError> {
         let mut fields = self.verify_header(bytes)?;
         let mut part = BackupFile::default();
         while !fields.0.is_empty() {
             match (fields.u8()?, fields.blob()?) {
-                (KIND_PIECE, piece) => part.pieces.push((self.add_piece(piece)?.slot, piece)),
+                (KIND_PIECE, piece) => {
+                    let summary = summaries.next().ok_or(FileError::BadRecord)??;
+                    part.pieces.push((self.add_piece(summary, piece)?.slot, piece));
+                }
                 (KIND_SETTINGS, roster) => part.settings = Some(roster),
                 (KIND_RESTORE_POINT, cut) if fields.0.is_empty() => {
                     self.add_restore_point(part.restore_point.insert(RestorePoint::parse(cut)?))?;
@@ -269,8 +314,11 @@ impl Verifier {
     }
 
     /// Verifies and records a slot's next piece. Changes nothing on failure.
-    fn add_piece(&mut self, bytes: &[u8]) -> Result<SlotPieceSummary, FileError> {
-        let mut piece = SlotPieceSummary::parse(bytes)?;
+    fn add_piece(
+        &mut self,
+        mut piece: SlotPieceSummary,
+        bytes: &[u8],
+    ) -> Result<SlotPieceSummary, FileError> {
         let SlotPieceSummary { slot, sequence, hash_before, hash_after, .. } = piece;
         let follows = match self.slot_summaries[slot.position()] {
             _ if sequence == 0 => hash_before == 0 || hash_before == self.content_hash(slot),
@@ -345,7 +393,12 @@ impl BackupWriter {
     }
 
     pub(crate) fn push_piece(&mut self, bytes: &[u8]) -> Result<SlotPieceSummary, FileError> {
-        let piece = self.verifier.add_piece(bytes)?;
+        let piece = self.verifier.add_piece(SlotPieceSummary::parse(bytes)?, bytes)?;
+        // A file that grows beyond a few changes will most likely fill up.
+        if self.buffer.len() > FILE_TARGET_BYTES / 64 {
+            self.buffer
+                .reserve_exact((FILE_TARGET_BYTES * 5 / 4).saturating_sub(self.buffer.len()));
+        }
         self.buffer.push(KIND_PIECE);
         push_blob(&mut self.buffer, bytes);
         Ok(piece)

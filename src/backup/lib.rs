@@ -31,8 +31,8 @@ pub use compression::{compress_file, decompress_file};
 pub use copy::Backup;
 pub use encryption::{EncryptedHeader, KeyError, Keyring, UnpackedFile, encrypt_file};
 pub use files::{
-    BackupFile, BackupIds, FILE_BYTES_MAX, FileError, RestorePoint, Verifier, file_name,
-    parse_file_number,
+    BackupFile, BackupIds, FILE_BYTES_MAX, FileError, RestorePoint, SummarizedFile, Verifier,
+    file_name, parse_file_number,
 };
 pub use io::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, ReplicaId, Request, Response};
 pub use keys::{BackupKey, KeyFileError, KeyId};

@@ -16,12 +16,12 @@ impl RestoreMarkerTracker {
         !self.marked_databases.is_empty()
     }
 
-    /// Scans the next piece of `slot` for changes to the key that marks an unfinished restore.
+    /// Scans the next piece of `slot`, which is valid, for changes to the key that marks an unfinished restore.
     pub(crate) fn apply_piece(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), SlotPieceError> {
         if slot != Slot::of_key(RESTORE_MARKER) {
             return Ok(());
         }
-        let piece = SlotPiece::parse(bytes)?;
+        let piece = SlotPiece::reread(bytes)?;
         if (piece.header.sequence, piece.header.hash_before) == (0, 0) {
             self.marked_databases.clear();
         }

@@ -4,6 +4,7 @@ pub mod access;
 pub mod byte_size;
 pub mod failure;
 pub mod output;
+pub mod pace;
 pub mod ports;
 pub mod seconds;
 pub mod suggestions;

@@ -53,7 +53,7 @@ pub use sunstar_peering::{FoundingConfig, FoundingConfigHash, InitialState, Poss
 pub use sunstar_reactor::{LoggedCommandId, ParseCommandIdError};
 pub use sunstar_resp::validate_setting;
 pub use system::MessageLog;
-pub use system::allocator::Allocator;
+pub use system::allocator::{Allocator, stop_using_huge_pages};
 pub use system::cgroup::CgroupLimits;
 pub use system::pinning::{PinnedCpus, Topology};
 

@@ -81,6 +81,10 @@ pub fn main() -> ExitCode {
                 .expect("the signal can be caught");
         }
     }
+    // These hold little but buffers that come and go, and each thread would clear huge pages for them.
+    if ["import", "export", "ctl", "inspect"].contains(&name) {
+        crate::io::stop_using_huge_pages();
+    }
     let done = match (name, matches.subcommand()) {
         ("start", _) => Ok(node::start::run(file, matches)),
         // `SUNSTAR_CONFIG` names the file of a real node, which is none of `dev`'s business.

@@ -111,7 +111,7 @@ pub(crate) fn skip_purge_delay() {
 /// Keeps the kernel from making further transparent huge pages for the process. Those that exist stay.
 ///
 /// They make lookups faster. But once free pages lie between used ones, `khugepaged` would make all of them resident again.
-pub(crate) fn stop_using_huge_pages() {
+pub fn stop_using_huge_pages() {
     purge_promptly();
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "transparent huge pages stay in use");

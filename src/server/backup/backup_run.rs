@@ -145,6 +145,9 @@ struct BackupRun<S> {
     /// Whether `--follow` is set, in which case a running restore is waited for instead of causing a failure.
     is_continuous: bool,
     written_bytes: u64,
+    /// For the restore point that is being added: its bytes so far before compression, and the slots that it began with.
+    copied_bytes: u64,
+    slots_to_copy: u64,
     last_progress_at: Instant,
     progress: ProgressPrinter,
     /// Set by `SIGINT` or `SIGTERM`.
@@ -208,6 +211,8 @@ impl<S: BackupFileSink> BackupRun<S> {
             users_and_settings: UsersAndSettings::default(),
             is_continuous: options.reporter.is_some(),
             written_bytes: 0,
+            copied_bytes: 0,
+            slots_to_copy: 0,
             last_progress_at: now(),
             progress: ProgressPrinter::new(),
             is_stop_requested: Arc::default(),
@@ -229,6 +234,7 @@ impl<S: BackupFileSink> BackupRun<S> {
         timeout: Duration,
     ) -> Result<RestorePoint, Failure> {
         (self.last_progress_at, self.progress) = (now(), ProgressPrinter::new());
+        (self.copied_bytes, self.slots_to_copy) = (0, 0);
         loop {
             let started_at = now();
             let cause = match self.check_signals().and_then(|()| backup.add_restore_point(self)) {
@@ -293,6 +299,7 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
     }
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
+        self.copied_bytes += bytes.len() as u64;
         // A write error is fatal, because this backup file is already finalized and a retry could not replace it.
         self.written_bytes +=
             self.sink.write(number, bytes, self.is_compressed).map_err(BackupError::Fatal)?;
@@ -311,10 +318,12 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
         sleep_until(self.last_progress_at + self.rate_limit.min_transfer_time(progress));
         self.last_progress_at = now();
-        let (done, written) = (usize::from(SLOT_COUNT) - progress.slots_left, self.written_bytes);
-        self.progress.print_if_due(|| {
-            let slots = format!("copying: {done} of {SLOT_COUNT} slots");
-            if S::IS_EXPORT { slots } else { format!("{slots}, {}", format_size(written)) }
+        // Slots that the backup already has take no time, and so count for nothing in the estimate.
+        let (left, copied) = (progress.slots_left as u64, self.copied_bytes);
+        self.slots_to_copy = self.slots_to_copy.max(left);
+        self.progress.print_pace(self.slots_to_copy - left, self.slots_to_copy, |pace| {
+            let (done, size) = (u64::from(SLOT_COUNT) - left, format_size(copied));
+            format!("copying: {done} of {SLOT_COUNT} slots, {size}, {}", pace.of_bytes(copied))
         });
         self.check_signals()
     }

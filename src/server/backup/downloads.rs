@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::thread;
 
-use sunstar_backup::{FileError, UnpackedFile};
+use sunstar_backup::{FileError, KeyId};
 
 use super::store::Store;
 use super::store_retry::StoreError;
@@ -12,22 +12,24 @@ use super::store_retry::StoreError;
 pub(super) const READ_AHEAD_FILES: usize = 8;
 
 /// A downloaded backup file: its stored size and its content.
-pub(super) struct Download {
+pub(super) struct Download<T> {
     pub(super) stored_bytes: u64,
-    pub(super) content: Result<UnpackedFile, FileError>,
+    /// The file, and the key that it was encrypted with.
+    pub(super) content: Result<(T, Option<KeyId>), FileError>,
 }
 
-/// Downloads the backup files with the given `numbers`, and yields each with its number, in order.
-pub(super) fn download_files(
+/// Downloads the backup files with the given `numbers`, and yields what `prepare` makes of each with its number, in order.
+pub(super) fn download_files<T: Send + 'static>(
     store: &Store,
     numbers: impl Iterator<Item = u64>,
-) -> impl Iterator<Item = (Result<Download, StoreError>, u64)> {
-    let mut reads = numbers.fuse().map(|number| {
+    prepare: fn(Vec<u8>) -> T,
+) -> impl Iterator<Item = (Result<Download<T>, StoreError>, u64)> {
+    let mut reads = numbers.fuse().map(move |number| {
         let store = store.clone();
         let read = move || {
             store.read(number).map(|file| Download {
                 stored_bytes: file.len() as u64,
-                content: store.keyring.unpack(number, file),
+                content: store.keyring.unpack(number, file).map(|it| (prepare(it.part), it.key_id)),
             })
         };
         (thread::Builder::new().name("backup-download".to_owned()).spawn(read), number)

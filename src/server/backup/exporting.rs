@@ -12,7 +12,6 @@ use clap::{ArgMatches, Command, value_parser};
 use rustix::fs::{AtFlags, CWD, linkat};
 use sunstar_admin::{BackupSource, ExportSpace};
 use sunstar_backup::RestorePoint;
-use sunstar_base::SLOT_COUNT;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{bool_flag, required_arg, value_flag};
 use sunstar_placement::BackupFilter;
@@ -150,8 +149,7 @@ fn write_rdb(
             .write_rdb(writer, point.wall_clock_offsets.get(slot), &mut warn)
             .map_err(&unwritable)?;
         totals.add(&KeyTotals::of(round));
-        let (slots, keys) = (slot.number(), totals.key_count);
-        ticker.print_if_due(|| format!("exporting: {slots} of {SLOT_COUNT} slots, {keys} keys"));
+        ticker.print_slots("exporting", slot.number() + 1, totals.key_count);
         Ok(())
     })?;
     writer.unwrap_or_else(|| Writer::new(file)).finish_file().map_err(&unwritable)?;

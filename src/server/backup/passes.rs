@@ -1,6 +1,7 @@
 //! Passes over the slots of a verified backup, and the totals of their keys.
 
 use std::fmt::{self, Display};
+use std::iter::once;
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 
@@ -46,23 +47,28 @@ impl VerifiedBackup {
         self.scratch.for_each_batch(|spool, slots| {
             let work = |first, sender: Sender<_>| {
                 let mut worker = new_worker();
-                let buckets = interleaved_bucket_order().skip(first).step_by(threads);
-                let streamed = spool.stream_buckets(buckets, slots, &mut |content| {
-                    let result = (content.slot(), worker(content)?, KeyTotals::of(content));
-                    sender.send(Ok(result)).map_err(Failure::general)
-                });
-                // Nobody listens after the first failure.
-                streamed.unwrap_or_else(|failure| drop(sender.send(Err(failure))));
+                for bucket in interleaved_bucket_order().skip(first).step_by(threads) {
+                    let mut results = Vec::new();
+                    let streamed = spool.stream_buckets(once(bucket), slots, &mut |content| {
+                        results.push((content.slot(), worker(content)?, KeyTotals::of(content)));
+                        Ok(())
+                    });
+                    // Nobody listens after the first failure.
+                    if sender.send(streamed.map(|()| results)).is_err() {
+                        break;
+                    }
+                }
             };
             thread::scope(|scope| {
                 let (sender, results) = channel();
                 for (first, sender) in std::iter::repeat_n(sender, threads).enumerate() {
                     scope.spawn(move || work(first, sender));
                 }
-                for result in results {
-                    let (slot, value, totals) = result?;
-                    values[slot.position()] = value;
-                    pass.count(&totals);
+                for bucket in results {
+                    for (slot, value, totals) in bucket? {
+                        values[slot.position()] = value;
+                        pass.count(&totals);
+                    }
                 }
                 Ok(())
             })
@@ -87,9 +93,7 @@ impl<'a> Pass<'a> {
     fn count(&mut self, slot: &KeyTotals) {
         self.slots += 1;
         self.totals.add(slot);
-        let (activity, slots, keys) = (self.activity, self.slots, self.totals.key_count);
-        self.ticker
-            .print_if_due(|| format!("{activity}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
+        self.ticker.print_slots(self.activity, self.slots, self.totals.key_count);
     }
 
     fn finish(self) -> KeyTotals {

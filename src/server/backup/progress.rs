@@ -5,9 +5,10 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use chrono::{DateTime, SecondsFormat};
-use sunstar_base::WallTime;
 use sunstar_base::backoff::Backoff;
+use sunstar_base::{SLOT_COUNT, WallTime};
 use sunstar_cli::errln;
+use sunstar_cli::pace::Pace;
 pub(super) use sunstar_remote::admin_request::now;
 
 const PRINT_INTERVAL: Duration = Duration::from_secs(2);
@@ -15,16 +16,35 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
 
 /// Prints progress lines to standard error, at most one per `PRINT_INTERVAL` and none during the first.
-pub(super) struct ProgressPrinter(Instant);
+pub(super) struct ProgressPrinter {
+    started_at: Instant,
+    last_printed_at: Instant,
+}
 
 impl ProgressPrinter {
     pub(super) fn new() -> Self {
-        Self(now())
+        Self { started_at: now(), last_printed_at: now() }
+    }
+
+    /// Prints the line for work of which `done` of `total` units are done, if one is due.
+    pub(super) fn print_pace(&mut self, done: u64, total: u64, line: impl FnOnce(Pace) -> String) {
+        let started_at = self.started_at;
+        self.print_if_due(|| line(Pace { elapsed: started_at.elapsed(), done, total }));
+    }
+
+    /// Prints the line for a pass over all slots, if one is due.
+    pub(super) fn print_slots(&mut self, activity: &str, slots: u16, keys: usize) {
+        self.print_pace(slots.into(), SLOT_COUNT.into(), |pace| {
+            format!(
+                "{activity}: {slots} of {SLOT_COUNT} slots, {keys} keys, {}",
+                pace.of_keys(keys)
+            )
+        });
     }
 
     pub(super) fn print_if_due(&mut self, line: impl FnOnce() -> String) {
-        if self.0.elapsed() >= PRINT_INTERVAL {
-            self.0 = now();
+        if self.last_printed_at.elapsed() >= PRINT_INTERVAL {
+            self.last_printed_at = now();
             log(&line());
         }
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use sunstar_admin::UsersAndSettings;
 use sunstar_backup::{
-    BackupFile, BackupIds, EncryptedHeader, FileError, KeyId, RestorePoint, Verifier,
-    decompress_file,
+    BackupFile, BackupIds, EncryptedHeader, FileError, KeyId, RestorePoint, SummarizedFile,
+    Verifier, decompress_file,
 };
 use sunstar_base::{ClusterId, WallTime};
 use sunstar_cli::failure::Failure;
@@ -99,13 +99,17 @@ pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
         kind == ErrorKind::Damaged
             || kind == ErrorKind::Missing && listing.found_file_count < listing.expected_file_count
     };
-    for (download, number) in download_files(store, 0..listing.expected_file_count) {
+    for (download, number) in
+        download_files(store, 0..listing.expected_file_count, SummarizedFile::new)
+    {
         let part = match download {
             Err(error) if !is_damage(error.kind) => return Err(store_outage_error(&error)),
             Err(error) => return Ok(BackupValidity::Invalid(error.cause)),
-            Ok(download) => download.content.map(|it| it.part),
+            Ok(download) => download.content,
         };
-        match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.mid_restore))) {
+        match part.and_then(|(it, _)| {
+            chain.read_summarized(&it).map(|it| (it.restore_point, it.mid_restore))
+        }) {
             Ok((point, is_restoring)) => last = point.map(|it| (it.time, is_restoring)).or(last),
             Err(FileError::Key(error)) => return Err(key_failure(store, number, error)),
             Err(damage @ FileError::UnknownFormat(_)) => {
@@ -140,7 +144,7 @@ fn read_backup_files(
     let count = store.list()?.expected_file_count;
     let (mut chain, mut total, mut ticker) = (Verifier::default(), 0, ProgressPrinter::new());
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
-    for (download, number) in download_files(store, 0..count) {
+    for (download, number) in download_files(store, 0..count, SummarizedFile::new) {
         let refuse = |cause| Failure::general(format!("{cause}; {remedy}"));
         let Download { stored_bytes, content } = download.map_err(|error| {
             if error.is_transient() { store_outage_error(&error) } else { refuse(error.cause) }
@@ -150,15 +154,17 @@ fn read_backup_files(
             damage => refuse(damage_message(store, number, &damage)),
         };
         total += stored_bytes;
-        let file = content.map_err(damaged)?;
-        let content = chain.read(&file.part).map_err(damaged)?;
+        let (file, key_id) = content.map_err(damaged)?;
+        let content = chain.read_summarized(&file).map_err(damaged)?;
         if let Some(point) = &content.restore_point {
             remedy =
                 format!("{} can still be restored, with --cut {}", describe(point), point.number);
         }
-        ticker
-            .print_if_due(|| format!("reading: {number} of {count} parts, {}", format_size(total)));
-        if !visit(content, file.key_id)? {
+        ticker.print_pace(number + 1, count, |pace| {
+            let (size, speed) = (format_size(total), pace.of_bytes(total));
+            format!("reading: {} of {count} parts, {size}, {speed}", pace.done)
+        });
+        if !visit(content, key_id)? {
             break;
         }
     }

@@ -143,15 +143,16 @@ impl ScratchSpace {
         self.spool.clear();
         let numbers =
             batch.file_numbers().take_while(|&it| it < self.restore_point_file_count as u64);
-        for (download, number) in download_files(&self.store, numbers) {
+        for (download, number) in download_files(&self.store, numbers, |it| it) {
             let remedy = "the backup must stay readable until the command ends";
             let failed = |cause| Failure::general(format!("{cause}; {remedy}"));
             let changed = |_| {
                 failed(format!("{} has changed since it was checked", self.store.file_path(number)))
             };
-            let file = download.map_err(|error| failed(error.cause))?.content.map_err(changed)?;
+            let (file, _) =
+                download.map_err(|error| failed(error.cause))?.content.map_err(changed)?;
             let checksum = self.file_checksums[usize::try_from(number).expect("below a length")];
-            for (slot, piece) in BackupFile::reread_pieces(&file.part, checksum).map_err(changed)? {
+            for (slot, piece) in BackupFile::reread_pieces(&file, checksum).map_err(changed)? {
                 if slots.contains(slot) {
                     self.spool.push_pre_restore_point_piece(slot, piece)?;
                 }

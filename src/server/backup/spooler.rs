@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sunstar_admin::UsersAndSettings;
-use sunstar_backup::{RestorePoint, Verifier};
+use sunstar_backup::{BackupFile, RestorePoint};
 use sunstar_cli::failure::Failure;
 
 use super::backup_run::{BackupOptions, back_up_to_sink};
@@ -14,7 +14,6 @@ use super::uploads::BackupFileSink;
 
 /// Takes a backup's files apart, and keeps only their pieces. It stores no file, so it reports no bytes.
 struct SnapshotSpooler<'a> {
-    verifier: Verifier,
     spool: &'a mut SpoolFile,
 }
 
@@ -25,7 +24,7 @@ pub(super) fn spool_from_cluster(
     rate_limit: RateLimit,
     timeout: Duration,
 ) -> Result<(SpoolFile, RestorePoint), Failure> {
-    let sink = SnapshotSpooler { verifier: Verifier::default(), spool: &mut spool };
+    let sink = SnapshotSpooler { spool: &mut spool };
     let metadata = UsersAndSettings::default();
     let options = BackupOptions { rate_limit, timeout, metadata, reporter: None };
     let (point, _) = back_up_to_sink(link_pool, sink, options)?;
@@ -37,8 +36,7 @@ impl BackupFileSink for SnapshotSpooler<'_> {
     const IS_EXPORT: bool = true;
 
     fn write(&mut self, _: u64, bytes: Vec<u8>, _: bool) -> Result<u64, String> {
-        let part = self.verifier.read(&bytes).map_err(|it| it.to_string())?;
-        for &(slot, piece) in &part.pieces {
+        for (slot, piece) in BackupFile::verified_pieces(&bytes).map_err(|it| it.to_string())? {
             self.spool.push(slot, piece).map_err(|failure| failure.text)?;
         }
         Ok(0)

@@ -72,7 +72,7 @@ fn a_download_may_outlast_the_timeout_while_another_waits_for_the_link() {
             stream.get_mut().write_all(b"x").unwrap();
         }
     });
-    for (download, _) in crate::downloads::download_files(&store, 0..2) {
+    for (download, _) in crate::downloads::download_files(&store, 0..2, drop) {
         assert_eq!(download.unwrap().stored_bytes, STEPS as u64);
     }
 }
