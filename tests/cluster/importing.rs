@@ -46,6 +46,37 @@ fn an_import_fails_if_the_target_evicts_its_keys() {
 }
 
 #[test]
+fn collections_and_keys_that_fill_several_batches_arrive_whole_and_in_order() {
+    let (cluster, mut redis) = start_for_redis();
+    let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));
+    let element = |rank: usize| format!("{rank:010000}");
+    (0..1_000).for_each(|rank| list.push(&[], element(rank).as_bytes()));
+    for key in 0..20_000 {
+        file.write_string(key.to_string().as_bytes(), b"v", None).unwrap();
+    }
+    file.write_collection(b"list", &list, Some(1 << 42)).unwrap();
+    assert_eq!(import(&cluster, &file.finish().unwrap(), &[])["error"], Value::Null);
+    assert_eq!([redis.ask("DBSIZE"), redis.ask("LLEN list")], [":20001", ":1000"]);
+    assert_eq!(redis.ask("PEXPIRETIME list"), format!(":{}", 1_u64 << 42));
+    for rank in (0..1_000).step_by(13) {
+        assert_eq!(redis.ask(&format!("LPOS list {}", element(rank))), format!(":{rank}"));
+    }
+}
+
+#[test]
+fn an_import_fails_if_the_target_refuses_a_key_of_an_early_batch() {
+    let (cluster, mut redis) = start_for_redis();
+    let mut file = Writer::new(Vec::new());
+    // These fill exactly one batch, so the last one is empty.
+    for key in b"abcde" {
+        file.write_string(&[*key], &vec![b'v'; 1_000_000], None).unwrap();
+    }
+    assert_eq!(redis.ask("CONFIG SET maxmemory 2mb"), "+OK");
+    let error = import(&cluster, &file.finish().unwrap(), &[])["error"].to_string();
+    assert!(error.contains("the import is incomplete; cannot write"), "{error}");
+}
+
+#[test]
 fn a_stream_is_exported_as_either_kind_of_redis_reads_it() {
     let (cluster, mut redis) = start_for_redis();
     redis.call(&["XADD", "s", "1-1", "f", &"x".repeat(16_378)]).unwrap();

@@ -20,6 +20,7 @@ mod selection;
 mod skipped;
 mod streams;
 mod target;
+mod write_batch;
 
 pub use files::{parse_aof_commands, parse_manifest_entries};
 pub use import::import;

@@ -1,8 +1,11 @@
 //! An import's progress output and final report.
 
+use std::fmt::Display;
+
 use serde_json::json;
 use sunstar_base::{Micros, Time};
 use sunstar_cli::failure::Failure;
+use sunstar_cli::pace::Pace;
 use sunstar_cli::{errln, out, outln};
 use sunstar_client::blocking::Clock;
 
@@ -85,6 +88,9 @@ const STILL_WRITABLE_NOTE: &str = "Redis may still accept writes: they are no lo
 pub(super) struct ProgressPrinter {
     clock: Clock,
     started_at: Time,
+    pass_started_at: Time,
+    /// How far the pass was when it last looked at the clock.
+    pass_checked_bytes: u64,
     last_printed_at: Time,
     last_line: String,
 }
@@ -93,7 +99,32 @@ impl ProgressPrinter {
     pub(super) fn new() -> Self {
         let clock = Clock::new();
         let started_at = clock.now();
-        Self { clock, started_at, last_printed_at: started_at, last_line: String::new() }
+        Self {
+            clock,
+            started_at,
+            pass_started_at: started_at,
+            pass_checked_bytes: 0,
+            last_printed_at: started_at,
+            last_line: String::new(),
+        }
+    }
+
+    pub(super) fn begin_pass(&mut self) {
+        (self.pass_started_at, self.pass_checked_bytes) = (self.clock.now(), 0);
+    }
+
+    /// Shows that the pass has read `done` of the `total` bytes that it takes from `file`.
+    pub(super) fn show_pass(&mut self, activity: &str, file: impl Display, done: u64, total: u64) {
+        // A look at the clock costs as much as a small key.
+        if done < self.pass_checked_bytes + (16 << 10) {
+            return;
+        }
+        self.pass_checked_bytes = done;
+        let elapsed = self.clock.now().since(self.pass_started_at).into();
+        self.show(|| {
+            let pace = Pace { elapsed, done, total }.of_bytes(done);
+            format!("{activity} {file}: {}%, {pace}", done * 100 / total.max(1))
+        });
     }
 
     pub(super) fn show(&mut self, line: impl FnOnce() -> String) {

@@ -6,6 +6,7 @@
 
 use std::fmt::Display;
 use std::iter;
+use std::thread::{self, JoinHandle};
 
 use sunstar_base::call::call_of;
 use sunstar_base::decimal::Decimal;
@@ -22,6 +23,7 @@ use sunstar_remote::connection;
 use super::collections::{self, EncodedCommandIter};
 use super::options::{DatabaseFilter, Options};
 use super::skipped::quote_key;
+use super::write_batch::{CommandKind, WriteBatch};
 
 pub(super) struct KeyWrite {
     pub(super) database: u8,
@@ -39,19 +41,20 @@ pub(super) enum KeyContent {
 /// The cluster being imported into. Buffered writes are unordered: call [`TargetCluster::flush`] before rewriting a key.
 #[derive(Default)]
 pub(super) struct TargetCluster {
-    /// The connection to the target, or `None` in a dry run.
+    /// The connection to the target. `None` in a dry run, and while the `sender` has it.
     client: Option<Client>,
+    sender: Option<JoinHandle<(Client, WriteBatch, Outcome)>>,
     /// Writes not yet submitted. Submitting each at once would start its timeout while the import waits for the source.
-    batch: Vec<KeyWrite>,
-    batch_bytes: usize,
+    batch: WriteBatch,
+    spare_batch: WriteBatch,
     /// Whether the user may lack permissions for some keys or commands. `None` until the first permission check.
     is_user_restricted: Option<bool>,
     /// The keys and commands whose permissions have yet to be checked.
     pending_acl_checks: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-pub(super) const BATCH_KEYS_MAX: usize = 16 << 10;
-pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
+type Outcome = Result<(), Failure>;
+
 const PENDING_ACL_CHECKS_MAX: usize = 256;
 
 impl TargetCluster {
@@ -65,6 +68,7 @@ impl TargetCluster {
     /// Fails, here or in [`Self::finish_acl_checks`], if the user lacks permission for `write`. Its commands are sent as
     /// reads, which need the same permissions but change nothing.
     pub(super) fn check_permission(&mut self, mut write: KeyWrite) -> Result<(), Failure> {
+        self.client()?;
         let Some(client) = &mut self.client else { return Ok(()) };
         // Test whether the user is restricted: the internal `SLOTHASH` command needs access to all commands and keys.
         let probe = || client.query(b"k", &[b"SLOTHASH"]).is_err();
@@ -86,7 +90,7 @@ impl TargetCluster {
 
     pub(super) fn finish_acl_checks(&mut self) -> Result<(), Failure> {
         let checks = std::mem::take(&mut self.pending_acl_checks);
-        let Some(client) = &mut self.client else { return Ok(()) };
+        let Some(client) = self.client()? else { return Ok(()) };
         let commands = checks.iter().map(|(key, call)| Command::Call { key, call, reads: true });
         let tickets: Result<Vec<_>, _> = commands.map(|command| client.submit(command)).collect();
         for ((key, _), ticket) in checks.iter().zip(tickets.map_err(Failure::general)?) {
@@ -126,7 +130,7 @@ impl TargetCluster {
         slots: &SlotSet,
         databases: impl IntoIterator<Item = u8>,
     ) -> Result<(), Failure> {
-        (self.batch, self.batch_bytes) = (Vec::new(), 0);
+        self.batch.clear();
         for database in databases {
             let mut occupied = self.occupied_slots(database)?;
             occupied.retain(|&slot| slots.contains(slot));
@@ -137,28 +141,53 @@ impl TargetCluster {
         Ok(())
     }
 
-    pub(super) fn push(&mut self, write: KeyWrite) -> Result<(), Failure> {
-        self.batch_bytes += write.key.len();
-        self.batch_bytes += match &write.content {
-            KeyContent::Deleted => 0,
-            KeyContent::String(value) => value.len(),
-            KeyContent::Collection(value) => value.memory_bytes(),
-        };
-        self.batch.push(write);
-        let is_full = self.batch.len() >= BATCH_KEYS_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
-        if is_full { self.flush() } else { Ok(()) }
+    pub(super) fn push(&mut self, write: &KeyWrite) -> Result<(), Failure> {
+        let KeyWrite { database, ref key, ref content, expiry_ms } = *write;
+        if let (KeyContent::String(value), 0, None) = (content, database, expiry_ms) {
+            return self.push_command(CommandKind::Put, key, value);
+        }
+        let kinds = iter::once(CommandKind::Call).chain(iter::repeat(CommandKind::NextCall));
+        write.commands().zip(kinds).try_for_each(|(mut call, kind)| {
+            if database != 0 {
+                call = Scope::of(database).around(&call);
+            }
+            self.push_command(kind, key, &call)
+        })
     }
 
-    /// Submits the buffered writes, and waits until they are durable.
+    /// Lends the client to another thread with each full batch, so that the next is read while the target works.
+    fn push_command(&mut self, kind: CommandKind, key: &[u8], body: &[u8]) -> Result<(), Failure> {
+        self.batch.push(kind, key, body);
+        if !self.batch.is_full() {
+            return Ok(());
+        }
+        self.client()?;
+        let mut batch = std::mem::replace(&mut self.batch, std::mem::take(&mut self.spare_batch));
+        let Some(mut client) = self.client.take() else { return Ok(()) };
+        let sender = thread::Builder::new().name("import-send".to_owned()).spawn(move || {
+            let outcome = batch.send(&mut client);
+            batch.clear();
+            (client, batch, outcome)
+        });
+        let failure = |error| format!("the import is incomplete; cannot start a thread: {error}");
+        self.sender = Some(sender.map_err(|error| Failure::general(failure(error)))?);
+        Ok(())
+    }
+
+    /// Returns the client, once the batch that is being sent is durable.
+    fn client(&mut self) -> Result<Option<&mut Client>, Failure> {
+        if let Some(sender) = self.sender.take() {
+            let (client, batch, outcome) = sender.join().expect("sending does not panic");
+            (self.client, self.spare_batch) = (Some(client), batch);
+            outcome?;
+        }
+        Ok(self.client.as_mut())
+    }
+
+    /// Submits the buffered writes, and waits until all writes are durable.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         let batch = std::mem::take(&mut self.batch);
-        self.batch_bytes = 0;
-        let Some(client) = &mut self.client else { return Ok(()) };
-        let tickets: Result<Vec<_>, _> = batch.iter().map(|write| write.submit(client)).collect();
-        for (write, ticket) in batch.iter().zip(tickets?) {
-            write.await_result(client, ticket)?;
-        }
-        Ok(())
+        self.client()?.map_or(Ok(()), |client| batch.send(client))
     }
 
     /// Sends a command to the target's function library registry. The inner error is the target's rejection.
@@ -166,7 +195,7 @@ impl TargetCluster {
         &mut self,
         arguments: &[&[u8]],
     ) -> Result<Result<(), String>, Failure> {
-        let Some(client) = &mut self.client else { return Ok(Ok(())) };
+        let Some(client) = self.client()? else { return Ok(Ok(())) };
         let call = &call_of([&b"REGISTRY"[..]].iter().chain(arguments));
         let ticket = client.submit(Command::CallSlot { slot: Slot::default(), call, reads: false });
         let answer = ticket.map_err(ClientError::from).and_then(|ticket| client.wait(ticket));
@@ -189,7 +218,7 @@ impl TargetCluster {
 
     /// Counts how many of the (database, key) pairs are definitely absent from the target.
     pub(super) fn count_absent_keys(&mut self, keys: &[(u8, Vec<u8>)]) -> Result<usize, Failure> {
-        let Some(client) = &mut self.client else { return Ok(0) };
+        let Some(client) = self.client()? else { return Ok(0) };
         let submit = |(database, key): &(u8, Vec<u8>)| {
             let call = &Scope::of(*database).around(&call_of([&b"EXISTS"[..], key]));
             client.submit(Command::Call { key, call, reads: true })
@@ -220,7 +249,7 @@ impl TargetCluster {
 
     /// Returns the number of keys in a database, and the slots that hold them.
     fn count_keys_and_slots(&mut self, database: u8) -> Result<(u64, Vec<Slot>), Failure> {
-        let Some(client) = &mut self.client else { return Ok((0, Vec::new())) };
+        let Some(client) = self.client()? else { return Ok((0, Vec::new())) };
         let call = &Scope::of(database).around(&call_of(["COUNTSLOTS", &SLOT_COUNT.to_string()]));
         let (mut next, mut keys, mut occupied) = (Some(Slot::default()), 0, Vec::new());
         while let Some(slot) = next {
@@ -247,7 +276,7 @@ impl TargetCluster {
 
     /// Deletes some keys from each of `slots`, and returns the slots that still have keys.
     fn delete_some_keys(&mut self, database: u8, slots: &[Slot]) -> Result<Vec<Slot>, Failure> {
-        let Some(client) = &mut self.client else { return Ok(Vec::new()) };
+        let Some(client) = self.client()? else { return Ok(Vec::new()) };
         let call = &Scope::of(database).around(&call_of(["FLUSHSLOT"]));
         let submit = |&slot| client.submit(Command::CallSlot { slot, call, reads: false });
         let tickets: Result<Vec<_>, _> = slots.iter().map(submit).collect();
@@ -298,39 +327,5 @@ impl KeyWrite {
                 call_of([b"SET", key, value, b"PXAT", Decimal::new(expiry.max(1)).as_slice()])
             }
         }))
-    }
-
-    fn await_result(&self, client: &mut Client, ticket: Ticket) -> Result<(), Failure> {
-        let reply = client.wait(ticket).map_err(|error| self.write_failure(error))?.value;
-        if reply.starts_with(b"-") {
-            Err(self.write_failure(reply.trim_ascii().escape_ascii()))
-        } else {
-            Ok(())
-        }
-    }
-
-    fn write_failure(&self, cause: impl Display) -> Failure {
-        let key = quote_key(&self.key);
-        Failure::general(format!("the import is incomplete; cannot write {key}: {cause}"))
-    }
-
-    /// Submits this write's commands one by one, awaiting all but the last. Returns the last one's ticket.
-    fn submit(&self, client: &mut Client) -> Result<Ticket, Failure> {
-        let Self { database, ref key, expiry_ms, .. } = *self;
-        if let (KeyContent::String(value), 0, None) = (&self.content, database, expiry_ms) {
-            return client
-                .submit(Command::Put { key, value })
-                .map_err(|error| self.write_failure(error));
-        }
-        let mut last = None;
-        for mut call in self.commands() {
-            last.map_or(Ok(()), |ticket| self.await_result(client, ticket))?;
-            if database != 0 {
-                call = Scope::of(database).around(&call);
-            }
-            let ticket = client.submit(Command::Call { key, call: &call, reads: false });
-            last = Some(ticket.map_err(|error| self.write_failure(error))?);
-        }
-        Ok(last.expect("there is at least one call"))
     }
 }

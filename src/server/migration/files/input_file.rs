@@ -71,9 +71,10 @@ impl InputFile {
             hint_for_non_rdb_file(&self.first_bytes)
                 .map_or_else(|| self.error(error), |text| self.error(text))
         })?;
+        progress.begin_pass();
         loop {
             let at = reader.position();
-            self.show_progress(activity, at, progress);
+            progress.show_pass(activity, self, at, self.size);
             match reader.next_item() {
                 Ok(Some(item)) => visit(item)?,
                 Ok(None) => break,
@@ -92,10 +93,6 @@ impl InputFile {
     pub(super) fn range_reader(&self, start: u64, end: u64) -> Result<impl BufRead, Failure> {
         (&self.file).seek(SeekFrom::Start(start)).map_err(|error| self.error(error))?;
         Ok(BufReader::with_capacity(BUFFER_BYTES, (&self.file).take(end - start)))
-    }
-
-    pub(super) fn show_progress(&self, activity: &str, at: u64, progress: &mut ProgressPrinter) {
-        progress.show(|| format!("{activity} {self}: {}%", at * 100 / self.size.max(1)));
     }
 
     pub(super) fn error(&self, cause: impl Display) -> Failure {

@@ -36,7 +36,8 @@ use super::options::{DatabaseFilter, Options};
 use super::report::{ProgressPrinter, Report, unix_time_ms};
 use super::selection::ImportAction;
 use super::skipped::SkipOrigin;
-use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, KeyContent, KeyWrite, TargetCluster};
+use super::target::{KeyContent, KeyWrite, TargetCluster};
+use super::write_batch::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 pub use commands::parse_aof_commands;
 use input_file::InputFile;
 pub use manifest::parse_manifest_entries;
@@ -93,7 +94,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     for source in &sources {
         source.for_each_action("importing", database_filter, &mut report.progress, |selected| {
             match selected {
-                ImportAction::Write(write) if !has_expired(&write, now) => target.push(write),
+                ImportAction::Write(write) if !has_expired(&write, now) => target.push(&write),
                 _ => Ok(()),
             }
         })?;

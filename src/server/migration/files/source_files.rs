@@ -155,8 +155,10 @@ fn read_commands(
 ) -> Result<u64, Failure> {
     let mut commands =
         CommandReader::new(part.range_reader(range.start, range.end)?, range.clone());
+    progress.begin_pass();
     loop {
-        part.show_progress(activity, commands.valid_length, progress);
+        let done = commands.valid_length - range.start;
+        progress.show_pass(activity, part, done, range.end - range.start);
         match commands.next() {
             Ok(Some(words)) => visit(words)?,
             Ok(None) => return Ok(commands.valid_length),

@@ -9,7 +9,7 @@ use sunstar_rdb::Value;
 use super::error::{LiveError, LiveResult};
 use crate::options::DatabaseFilter;
 use crate::skipped::{SkipReason, SkippedItem};
-use crate::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
+use crate::write_batch::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 
 /// The state of one key in the source.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use super::connection::{Connection, DUMP_BYTES_MAX};
 use super::error::{LiveError, LiveResult, is_command_denied};
 use super::error_code::ErrorCategory;
 use crate::report::unix_time_ms;
-use crate::target::BATCH_BYTES_MAX;
+use crate::write_batch::BATCH_BYTES_MAX;
 
 pub(super) struct KeyFetcher {
     pub(super) source: Connection,

@@ -362,7 +362,7 @@ impl Follower<'_> {
                 return if pass == CheckOrWriteMode::Checking {
                     Ok(self.target.check_permission(write)?)
                 } else {
-                    Ok(self.target.push(write)?)
+                    Ok(self.target.push(&write)?)
                 };
             }
             ImportAction::Write(write) => {
@@ -500,14 +500,14 @@ impl Follower<'_> {
     fn write_key(&mut self, database: u8, key: &[u8], state: KeyState) -> LiveResult<()> {
         if let KeyState::Present { value, expiry_ms } = state {
             match action_for_key(database, key.to_vec(), value, expiry_ms) {
-                Ok(write) => return Ok(self.target.push(write)?),
+                Ok(write) => return Ok(self.target.push(&write)?),
                 Err(skip) => self
                     .send_event(FollowerEvent::ItemSkipped(skip, SkipOrigin::WriteAfterSnapshot)),
             }
         }
         let deletion =
             KeyWrite { database, key: key.to_vec(), content: KeyContent::Deleted, expiry_ms: None };
-        Ok(self.target.push(deletion)?)
+        Ok(self.target.push(&deletion)?)
     }
 
     fn fetch_source_offset(&mut self, source: &mut Connection) -> LiveResult<u64> {
