@@ -5,7 +5,7 @@ use sunstar::reactor::{GroupError, GroupOperation};
 use sunstar::wire::client::OperationKind;
 use sunstar_testbed::extent;
 
-use super::client::{Client, key_of};
+use super::client::{Client, key_of, read_frame};
 use super::cluster::{Cluster, Faults, G1};
 
 /// A small segment size, so that logs are truncated and snapshots are sent.
@@ -84,6 +84,28 @@ fn a_node_that_was_down_when_it_was_put_out_learns_of_it() {
     cluster.round();
     cluster.restart(gone);
     assert_eq!(hosts(&cluster), [1, 2, 4], "it is on the disk");
+}
+
+/// Such a replica gets no more entries, so it would hold a read until it is deleted, four election timeouts later.
+#[test]
+fn a_replica_that_is_put_out_keeps_no_request_waiting() {
+    for voters in [&[4][..], &[1], &[2], &[3, 4, 5]] {
+        let mut cluster = six_nodes(14);
+        let (mut client, key) = Client::with_key(&mut cluster, G1);
+        let (mut other, mut sent) = (Client::open(&mut cluster, 9, G1), Vec::new());
+        administer(&mut cluster, 1, &set(voters));
+        for _ in 0..30 {
+            for node in (1..=3).map(NodeId) {
+                sent.push(other.send(&mut cluster, node, &read_frame(G1, &key)));
+                sent.push(other.send_put(&mut cluster, node, &key, b"w"));
+            }
+            client.put(&mut cluster, &key, b"v");
+        }
+        cluster.run_rounds(150);
+        sent.retain(|it| !cluster.replies.contains_key(it));
+        assert_eq!(sent, [], "{voters:?}");
+        cluster.settle_when(5_000, |cluster| hosts(cluster) == voters);
+    }
 }
 
 #[test]

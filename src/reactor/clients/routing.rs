@@ -154,9 +154,11 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
     // With a full or stalled disk a follower takes no entries, so it may never see what the leader has
     // committed.
     let is_lagging = behind && !replica.is_leader() && !replica.awaits_leader();
-    let replays = !replica.is_leader()
-        && (replica.awaits_upgrade() || replica.catching_up.is_far_behind(&replica.raft));
-    if is_lagging || replays || replica.is_quarantined() || replica.is_memory_stalled() {
+    let is_behind = !replica.is_leader()
+        && (replica.awaits_upgrade()
+            || replica.catching_up.is_far_behind(&replica.raft)
+            || !replica.membership.is_staying());
+    if is_lagging || is_behind || replica.is_quarantined() || replica.is_memory_stalled() {
         return host.replicas[i].refuse_waiters(&mut host.core, &[waiting], Outcome::NotLeader);
     }
     let is_full = is_overloaded || replica.requests.reads.is_full(length);

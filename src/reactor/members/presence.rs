@@ -110,6 +110,8 @@ impl MembershipChecks {
             Presence::Hosted if out => {
                 *presence = Presence::NonMember { last_contact_at: now };
                 self.schedule_retirement(now + retire_delay(&host.core));
+                // It gets no more entries, so it may never apply what its reads wait for.
+                replica.refuse_reads(&mut host.core);
             }
             Presence::NonMember { .. } if !out => *presence = Presence::Hosted,
             Presence::Hosted

@@ -187,6 +187,11 @@ impl Replica {
         while let Some(proposal) = self.requests.unproposed.pop() {
             self.refuse_waiters(core, &proposal.waiters, Outcome::NotLeader);
         }
+        self.refuse_reads(core);
+    }
+
+    /// Sends the clients of all waiting reads to the leader.
+    pub(crate) fn refuse_reads(&mut self, core: &mut CoreState) {
         let reads = self.requests.reads.take_all();
         self.refuse_waiters(core, &reads, Outcome::NotLeader);
     }
