@@ -19,17 +19,24 @@ const BACKOFF_MAX: Duration = Duration::from_secs(4);
 pub(super) struct ProgressPrinter {
     started_at: Instant,
     last_printed_at: Instant,
+    /// The units that were done at the last line.
+    last_done: u64,
 }
 
 impl ProgressPrinter {
     pub(super) fn new() -> Self {
-        Self { started_at: now(), last_printed_at: now() }
+        Self { started_at: now(), last_printed_at: now(), last_done: 0 }
     }
 
     /// Prints the line for work of which `done` of `total` units are done, if one is due.
     pub(super) fn print_pace(&mut self, done: u64, total: u64, line: impl FnOnce(Pace) -> String) {
-        let started_at = self.started_at;
-        self.print_if_due(|| line(Pace { elapsed: started_at.elapsed(), done, total }));
+        let (started_at, mut last_done) = (self.started_at, self.last_done);
+        self.print_if_due(|| {
+            // Within a unit that takes this long, the others say nothing about the time left.
+            let done = if std::mem::replace(&mut last_done, done) == done { 0 } else { done };
+            line(Pace { elapsed: started_at.elapsed(), done, total })
+        });
+        self.last_done = last_done;
     }
 
     /// Prints the line for a pass over all slots, if one is due.

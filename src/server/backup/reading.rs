@@ -162,7 +162,7 @@ fn read_backup_files(
         }
         ticker.print_pace(number + 1, count, |pace| {
             let (size, speed) = (format_size(total), pace.of_bytes(total));
-            format!("reading: {} of {count} parts, {size}, {speed}", pace.done)
+            format!("reading: {} of {count} parts, {size}, {speed}", number + 1)
         });
         if !visit(content, key_id)? {
             break;

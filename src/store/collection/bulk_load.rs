@@ -79,6 +79,7 @@ mod tests {
     use sunstar_rdb::Type;
 
     use super::*;
+    use crate::allocation::MemoryCost;
 
     /// The representation, the content hash of a tree, and the elements by rank.
     fn describe(collection: Option<Collection<'_>>) -> impl PartialEq + std::fmt::Debug + use<> {
@@ -127,11 +128,15 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_checked_before_a_collection_is_built() {
+    fn a_collection_needs_no_more_free_memory_than_it_takes() {
         let mut source = rdb::Collection::new(Type::Set);
         (0..10_000_u32).for_each(|it| source.push(&it.to_le_bytes(), &[]));
-        meter::begin_call(u64::MAX);
-        let refused = Collection::from_rdb(&source, ReplayRules::NEWEST, |it| Err(it.bytes));
-        assert!(refused.is_err_and(|bytes| bytes > 400_000) && meter::used() == 0);
+        let within = |free_bytes| {
+            let check = |it: MemoryCost| (it.bytes <= free_bytes).then_some(()).ok_or(());
+            let built = Collection::from_rdb(&source, ReplayRules::NEWEST, check);
+            built.map(|it| it.unwrap().memory_cost().bytes)
+        };
+        let bytes = within(u64::MAX).unwrap();
+        assert_eq!([within(bytes), within(bytes - 1)], [Ok(bytes), Err(())]);
     }
 }

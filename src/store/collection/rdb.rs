@@ -73,8 +73,13 @@ impl Collection<'_> {
             Type::Hash => Kind::Hash,
             Type::Stream => Kind::Stream,
         };
-        if rules.restores_in_one_piece() && kind != Kind::Stream && !source.has_field_ttls() {
-            check(MemoryCost::same_in_all_versions(Self::bulk_load_bytes(kind, source) as u64))?;
+        // Sorting takes more memory than adding one element after the other, so that remains for a full node.
+        let sorting = MemoryCost::same_in_all_versions(Self::bulk_load_bytes(kind, source) as u64);
+        if rules.restores_in_one_piece()
+            && kind != Kind::Stream
+            && !source.has_field_ttls()
+            && check(sorting).is_ok()
+        {
             let built = Self::from_elements(kind, source).filter(|it| !it.is_empty());
             return built.map(|it| check(it.memory_cost()).map(|()| it)).transpose();
         }
