@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Times the work on all the data beside Valkey's, and prints one JSON line for each shape of data and each kind of work."""
+"""Times the work on all the data beside Valkey's, and prints one JSON line for each shape and kind of work."""
 
 import argparse
 import json
@@ -101,7 +101,7 @@ class Servers(ExitStack):
 
 
 def measure_valkey(options: argparse.Namespace, place: Path, commands: str) -> tuple[str, dict[str, Cost]]:
-    """Leaves the data in `dump.rdb`. Returns the reply to `DBSIZE`, and the work that stands beside each of Sunstar's."""
+    """Leaves the data in `dump.rdb`. Returns the reply to `DBSIZE`, and what stands beside each work of Sunstar."""
     first, second = options.port, options.port + 1
     server = [f"{options.valkey}/valkey-server", "--bind", "127.0.0.1", "--dir", str(place), "--save", ""]
     primary = [*server, "--port", str(first), "--repl-diskless-sync-delay", "0"]
@@ -180,10 +180,11 @@ def main() -> None:
         with tempfile.TemporaryDirectory(dir=options.dir) as place:
             keys, valkey = measure_valkey(options, Path(place), commands)
             for work, ours in measure_sunstar(options, Path(place), keys):
+                theirs = valkey[work]
                 # The kernel counts CPU time in hundredths of a second.
-                ratio = {"cpu": ours.cpu_s / max(valkey[work].cpu_s, 0.01), "clock": ours.clock_s / valkey[work].clock_s}
+                ratio = {"cpu": ours.cpu_s / max(theirs.cpu_s, 0.01), "clock": ours.clock_s / theirs.clock_s}
                 ratios.append(ratio)
-                line = {"shape": shape, "work": work, "sunstar": vars(ours), "valkey": vars(valkey[work])}
+                line = {"shape": shape, "work": work, "sunstar": vars(ours), "valkey": vars(theirs)}
                 print(json.dumps({**line, "ratio": ratio}), flush=True)
     means = {name: statistics.geometric_mean(it[name] for it in ratios) for name in ["cpu", "clock"]}
     print(json.dumps({"geometric_mean": means}))
