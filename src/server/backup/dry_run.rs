@@ -44,7 +44,7 @@ pub(super) fn check_slots(
     id: Option<&str>,
 ) -> Result<(Vec<CheckedSlot>, KeyTotals), Failure> {
     let point = &backup.restore_point.clone();
-    backup.map_slots("checking", || {
+    backup.map_slots("checking", usize::MAX, || {
         let mut dry_run = DryRun::new(now);
         move |content: &StreamingSlotExport<'_>| {
             if !slots.contains(content.slot()) {

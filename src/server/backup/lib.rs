@@ -19,6 +19,7 @@ mod exporting;
 mod key_file;
 mod link_pool;
 mod listing;
+mod loads;
 mod passes;
 mod progress;
 mod rate_limit;
@@ -92,7 +93,7 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store_with_keys(matches, &arguments::backup_location(matches))?;
     let (filter, scratch_max) = (BackupFilter::default(), arguments::scratch_bytes_max(matches));
     let (mut backup, origin) = selection::select_backup(matches, &store, filter, scratch_max)?;
-    let (_, totals) = backup.map_slots("verifying", || |_| Ok(()))?;
+    let (_, totals) = backup.map_slots("verifying", usize::MAX, || |_| Ok(()))?;
     let VerifiedBackup { identity, restore_point, restore_times, bytes_read, metadata, .. } =
         backup;
     let gap = restore_times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;

@@ -16,26 +16,12 @@ use super::reading::VerifiedBackup;
 use super::spool::interleaved_bucket_order;
 
 impl VerifiedBackup {
-    /// Passes each slot to `visit`, interleaved so that a restore fills groups evenly. `activity` labels the progress lines.
-    pub(super) fn for_each_slot(
-        &mut self,
-        activity: &str,
-        mut visit: impl FnMut(&StreamingSlotExport<'_>) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let mut pass = Pass::new(activity);
-        self.scratch.for_each_batch(|spool, slots| {
-            spool.stream_buckets(interleaved_bucket_order(), slots, &mut |content| {
-                visit(content).map(|()| pass.count(&KeyTotals::of(content)))
-            })
-        })?;
-        pass.finish();
-        Ok(())
-    }
-
-    /// Computes a value for each slot in several threads, each of which has a worker of its own.
+    /// Computes a value for each slot in several threads, each of which has a worker of its own. The slots are
+    /// interleaved, so that a restore fills groups evenly. `activity` labels the progress lines.
     pub(super) fn map_slots<T, W>(
         &mut self,
         activity: &str,
+        threads_max: usize,
         new_worker: impl Fn() -> W + Sync,
     ) -> Result<(Vec<T>, KeyTotals), Failure>
     where
@@ -43,7 +29,7 @@ impl VerifiedBackup {
         W: FnMut(&StreamingSlotExport<'_>) -> Result<T, Failure>,
     {
         let (mut pass, mut values) = (Pass::new(activity), vec![T::default(); SLOT_COUNT.into()]);
-        let threads = self.scratch.reader_count();
+        let threads = self.scratch.reader_count().min(threads_max);
         self.scratch.for_each_batch(|spool, slots| {
             let work = |first, sender: Sender<_>| {
                 let mut worker = new_worker();

@@ -3,13 +3,11 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt::Display;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use sunstar_backup::{
-    LOAD_PIECE_BYTES, Load, LoadQueue, RESTORE_MARKER as MARKER, RestorePoint, SentLoad, loads_of,
-};
+use sunstar_backup::{Load, LoadQueue, RESTORE_MARKER as MARKER, RestorePoint, SentLoad, loads_of};
 use sunstar_base::call::call_of;
 use sunstar_base::restore::{CLOSING, call_in_run};
 use sunstar_base::{Micros, Slot, SlotSet, Time, WallTime};
@@ -23,6 +21,7 @@ use sunstar_remote::master::MasterClient;
 
 use super::dry_run::{CheckedSlot, check_slots};
 use super::link_pool::LinkPool;
+use super::loads::read_loads;
 use super::progress::{backoff, log, now, sleep_until};
 use super::reading::VerifiedBackup;
 use super::spool::with_tmpdir_hint;
@@ -58,6 +57,8 @@ pub(super) struct TargetCluster {
     pub(super) checked_slots: Vec<CheckedSlot>,
     pub(super) queue: LoadQueue,
     in_flight: VecDeque<(Ticket, SentLoad)>,
+    /// How many of those mark their last key.
+    marking_count: usize,
     started: Instant,
     /// Whether the user was warned that keys may be evicted.
     pub(super) eviction_warned: bool,
@@ -90,6 +91,7 @@ impl TargetCluster {
                         checked_slots: Vec::new(),
                         queue: LoadQueue::default(),
                         in_flight: VecDeque::new(),
+                        marking_count: 0,
                         started,
                         eviction_warned: false,
                     });
@@ -328,10 +330,12 @@ impl TargetCluster {
         is_marked: bool,
     ) -> Result<bool, Failure> {
         let stale: SlotSet = Slot::all().filter(|&it| self.differs(it)).collect();
-        // Reading may stall for longer than a call's timeout, so it has a thread of its own.
+        // Several threads would put the calls of other slots between a value's parts.
+        let threads_max = if self.eviction_warned { 1 } else { usize::MAX };
+        // Reading may stall for longer than a call's timeout, so it has threads of its own.
         thread::scope(|scope| {
             let (sender, batches) = sync_channel(READ_AHEAD_BATCHES);
-            let reader = scope.spawn(move || read_loads(backup, &stale, id, &sender));
+            let reader = scope.spawn(move || read_loads(backup, &stale, id, threads_max, &sender));
             let mut is_intact = true;
             while let Some(batch) = self.await_batch(&batches)? {
                 for load in batch {
@@ -396,14 +400,15 @@ impl TargetCluster {
         while let Some(sent) = self.queue.next_call(self.time()) {
             let call = &self.in_run(&sent.load.call);
             let command = Command::CallSlot { slot: sent.load.slot, call, reads: false };
+            self.marking_count += usize::from(sent.load.piece.marks_last_key);
             self.in_flight
                 .push_back((self.client.submit(command).map_err(partial_restore_error)?, sent));
         }
         // In different lanes, most parts of a long value would come too early.
-        let has_marks = self.in_flight.iter().any(|(_, it)| it.load.piece.marks_last_key);
-        self.client.write_to_one_leader(has_marks);
+        self.client.write_to_one_leader(self.marking_count > 0);
         let (ticket, sent) =
             self.in_flight.pop_front().expect("a call waits only for one in flight");
+        self.marking_count -= usize::from(sent.load.piece.marks_last_key);
         let state = await_call(&mut self.client, ticket).and_then(slot_state_of);
         if state.as_ref().is_err_and(|error| error == PIECE_TOO_EARLY) {
             self.queue.on_too_early(self.time(), sent);
@@ -430,31 +435,6 @@ impl TargetCluster {
     fn time(&self) -> Time {
         Time(0) + Micros::from(self.started.elapsed())
     }
-}
-
-/// Sends the calls that load `slots`, in batches of about a piece's size.
-fn read_loads(
-    backup: &mut VerifiedBackup,
-    slots: &SlotSet,
-    id: &str,
-    sender: &SyncSender<Vec<Load>>,
-) -> Result<(), Failure> {
-    let (point, mut batch, mut bytes) = (backup.restore_point.clone(), Vec::new(), 0);
-    let send = |batch| sender.send(batch).map_err(Failure::general);
-    backup.for_each_slot("restoring", |content| {
-        if !slots.contains(content.slot()) {
-            return Ok(());
-        }
-        for load in loads_of(content, &point, Some(id)) {
-            bytes += batch.push_mut(with_tmpdir_hint(load)?).call.len();
-            if bytes >= LOAD_PIECE_BYTES {
-                bytes = 0;
-                send(std::mem::take(&mut batch))?;
-            }
-        }
-        Ok(())
-    })?;
-    send(batch)
 }
 
 /// Sends `call` to every slot, and decodes the replies with `decode`.
