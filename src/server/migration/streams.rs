@@ -8,9 +8,10 @@
 //! temporary placeholder entry.
 
 use std::collections::BTreeSet;
+use std::fmt::Write;
 use std::iter;
 
-use sunstar_base::call::call_of;
+use sunstar_base::call::{call_of, push_argument};
 use sunstar_rdb::{Collection, ConsumerGroup, PendingEntry, StreamId, StreamState, Type, payload};
 
 const IDS_PER_COMMAND: usize = 1_000;
@@ -35,12 +36,19 @@ pub(super) fn stream_fill_commands<'a>(
     cleanup.push(command("XSETID", &format!("{last} ENTRIESADDED {added} MAXDELETEDID {deleted}")));
     let (mut real, mut placeholders) =
         (stream_entries(stream).peekable(), placeholders.into_iter().peekable());
+    let (head, mut id_text) = (call_of([b"XADD", key]), String::new());
     let additions = iter::from_fn(move || {
         match placeholders.next_if(|&id| real.peek().is_none_or(|it| id < it.0)) {
             Some(id) => Some(command("XADD", &format!("{id} stand in"))),
-            None => {
-                real.next().map(|(id, fields)| [&command("XADD", &id.to_string()), fields].concat())
-            }
+            None => real.next().map(|(id, fields)| {
+                id_text.clear();
+                write!(id_text, "{id}").expect("a string takes it");
+                let mut call = Vec::with_capacity(head.len() + 4 + id_text.len() + fields.len());
+                call.extend_from_slice(&head);
+                push_argument(&mut call, id_text.as_bytes());
+                call.extend_from_slice(fields);
+                call
+            }),
         }
     });
     let claims = state.groups.iter().flat_map(move |group| xclaim_commands(key, group));
