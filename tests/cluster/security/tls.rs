@@ -134,14 +134,25 @@ fn under_load(site: &Site, change: impl FnOnce()) {
                 ..LoadOptions::default()
             };
             let (progress, seconds) = std::sync::mpsc::channel();
-            let run = move || load::run_while(&options, &mut |_| progress.send(()).is_ok());
+            let run = move || load::run_while(&options, &mut |it| progress.send(it).is_ok());
             (scope.spawn(run), seconds)
         };
         let loads = [start(Protocol::Native, site.cluster.targets()), start(Protocol::Resp, resp)];
-        for (_, seconds) in &loads {
-            seconds.recv().unwrap();
-        }
+        // A stopped load waits only briefly for replies, so it must not be stopped amid a stall of the disk.
+        let await_flow = || {
+            for (_, seconds) in &loads {
+                seconds.try_iter().for_each(drop);
+            }
+            for (_, seconds) in &loads {
+                seconds.iter().find(|it| {
+                    let flows = it.phase != load::Phase::Filling && it.ops_per_s > 0.0;
+                    flows && it.in_flight < 30 || it.errors + it.unknown > 0
+                });
+            }
+        };
+        await_flow();
         change();
+        await_flow();
         for report in loads.map(|(load, _)| load).map(|load| load.join().unwrap().unwrap()) {
             assert!(report.all_succeeded() && report.ops > 0, "{report}");
         }
