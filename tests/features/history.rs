@@ -6,7 +6,7 @@ use std::io::BufReader;
 use sunstar::base::Micros;
 use sunstar::client::Options;
 use sunstar::history::{CheckReport, History, check};
-use sunstar::load::{self, LoadOptions, Protocol, Report, Workload};
+use sunstar::load::{self, LoadOptions, Phase, Protocol, Report, Workload};
 use sunstar_testbed::Cluster;
 
 use crate::support::resp;
@@ -46,14 +46,18 @@ fn load_and_check(cluster: &mut Cluster, options: LoadOptions) -> (Report, Vec<C
     };
     let victim = cluster.busiest_leader();
     let mut seconds = 0;
-    let report = load::run_while(&options, &mut |_| {
+    let report = load::run_while(&options, &mut |progress| {
+        if progress.phase == Phase::Filling {
+            return true;
+        }
         seconds += 1;
         match seconds {
             1 => cluster.node(victim).kill(),
             2 => cluster.node(victim).start(),
             _ => {}
         }
-        seconds < 4
+        // A stopped load waits only briefly for replies, so it must not be stopped amid a stall.
+        seconds < 4 || progress.ops_per_s == 0.0
     })
     .expect("a load");
     let file = File::open(path).expect("a history");

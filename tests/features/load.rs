@@ -64,7 +64,10 @@ fn every_type_is_loaded_in_both_protocols_and_stays_bounded() {
                 "{server} --workload {workload} --read-percent 30 --keys 1 \
                  --elements 20 --value-size 20 --in-flight 4 --rate 2000 --duration 200ms"
             ))[0];
-            assert!(report["ops"] == 400 && report["reads"].as_u64() > Some(50), "{report}");
+            // How many of the commands get one of the four places in time depends on the disk.
+            let [ops, unsent, reads] =
+                ["ops", "unsent", "reads"].map(|name| report[name].as_u64().unwrap());
+            assert!(ops + unsent == 400 && reads >= ops / 8, "{report}");
             let key = redis.ask("KEYS load*");
             let length: u32 = redis.ask(&format!("{length} {key}"))[1..].parse().unwrap();
             assert!((3..=24).contains(&length), "{protocol}, {workload}: {length}");
@@ -144,7 +147,11 @@ fn own_commands_are_mixed_reported_by_kind_and_removed_in_both_protocols() {
              --command GET~__key__:absent --command EVAL~@{}~1~__key__:count",
             script.display()
         );
-        let run = format!("{line} --rate 2000 --duration 200ms --interval-log {}", log.display());
+        // There is room for all 400 commands, so that each is sent however slow the disk is.
+        let run = format!(
+            "{line} --rate 2000 --duration 200ms --in-flight 800 --interval-log {}",
+            log.display()
+        );
         let report = &reports(&run)[0];
         let [hash, _, absent, _] = &report["commands"].as_array().unwrap()[..] else {
             panic!("{report}")
