@@ -54,8 +54,8 @@ bitflags::bitflags! {
         const KEYSPACE = 1 << 22;
         /// The command returns a sample of a database's keys, so it needs no consistent snapshot.
         const SAMPLES = 1 << 23;
-        /// A read that is never put in the log: it takes quadratic time, or older cluster versions handle its edge
-        /// cases differently.
+        /// A read that is never put in the log: it takes quadratic time, tells of one replica's memory or accesses, or
+        /// older cluster versions handle its edge cases differently.
         const UNLOGGED = 1 << 24;
         /// A blocking pop whose only arguments are keys and a timeout, so that a gateway can validate them itself.
         const PLAIN_POP = 1 << 25;

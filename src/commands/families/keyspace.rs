@@ -9,16 +9,16 @@ family! {
         { synopsis: "pattern", tips: &[UNORDERED_OUTPUT_TIP, ALL_SHARDS], in_scripts: Allowed }
     OBJECT("object", -2, [], Safe, "2.2.3", "A container for object introspection commands.")
         { in_scripts: ReplacedByCommand(Id::CALL_OBJECT) } [
-        OBJECT_ENCODING("object|encoding", 3, [READONLY], Safe, "2.2.3",
+        OBJECT_ENCODING("object|encoding", 3, [READONLY UNLOGGED], Safe, "2.2.3",
             "Returns the internal encoding of a Redis object.")
             { synopsis: "key", keys: &[key_in_second_argument(RO)], tips: &[NONDETERMINISTIC] }
-        OBJECT_FREQ("object|freq", 3, [READONLY], Safe, "4.0.0",
+        OBJECT_FREQ("object|freq", 3, [READONLY UNLOGGED], Safe, "4.0.0",
             "Returns the logarithmic access frequency counter of a Redis object.")
             { synopsis: "key", keys: &[key_in_second_argument(RO)], tips: &[NONDETERMINISTIC] }
-        OBJECT_IDLETIME("object|idletime", 3, [READONLY], Safe, "2.2.3",
+        OBJECT_IDLETIME("object|idletime", 3, [READONLY UNLOGGED], Safe, "2.2.3",
             "Returns the time since the last access to a Redis object.")
             { synopsis: "key", keys: &[key_in_second_argument(RO)], tips: &[NONDETERMINISTIC] }
-        OBJECT_REFCOUNT("object|refcount", 3, [READONLY], Safe, "2.2.3",
+        OBJECT_REFCOUNT("object|refcount", 3, [READONLY UNLOGGED], Safe, "2.2.3",
             "Returns the reference count of a value of a key.")
             { synopsis: "key", keys: &[key_in_second_argument(RO)], tips: &[NONDETERMINISTIC] }
         OBJECT_HELP("object|help", 2, [LOADING STALE], Safe, "6.2.0",

@@ -130,7 +130,7 @@ family! {
             { tips: &[ALL_SHARDS, ALL_SUCCEEDED] }
         MEMORY_STATS("memory|stats", 2, [], Safe, "4.0.0", "Returns details about memory usage.")
             { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP] }
-        MEMORY_USAGE("memory|usage", -3, [READONLY], Safe, "4.0.0", "Estimates the memory usage of a key.")
+        MEMORY_USAGE("memory|usage", -3, [READONLY UNLOGGED], Safe, "4.0.0", "Estimates the memory usage of a key.")
             { synopsis: "key [SAMPLES count]", keys: &[key_in_second_argument(RO)] }
         MEMORY_HELP("memory|help", 2, [LOADING STALE], Safe, "4.0.0",
             "Returns helpful text about the different subcommands.") {}

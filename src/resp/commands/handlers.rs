@@ -209,18 +209,18 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         Id::SLOWLOG | Id::SLOWLOG_HELP => Exclusive(&Help(help::SLOWLOG_HELP)),
         Id::XGROUP_HELP => Exclusive(&Help(help::XGROUP_HELP)),
         Id::XINFO_HELP => Exclusive(&Help(help::XINFO_HELP)),
-        Id::MEMORY_USAGE
-        | Id::OBJECT_ENCODING
-        | Id::OBJECT_FREQ
-        | Id::OBJECT_IDLETIME
-        | Id::OBJECT_REFCOUNT => Immediate(&run_keyed_subcommand),
         Id::FEED_CREATE
         | Id::FEED_DROP
         | Id::FEED_INFO
         | Id::FEED_LIST
         | Id::SESSION_CLOSE
         | Id::SESSION_INFO => Exclusive(&run_keyed_subcommand),
-        Id::Bitmap(_)
+        Id::MEMORY_USAGE
+        | Id::OBJECT_ENCODING
+        | Id::OBJECT_FREQ
+        | Id::OBJECT_IDLETIME
+        | Id::OBJECT_REFCOUNT
+        | Id::Bitmap(_)
         | Id::Generic(_)
         | Id::Geo(_)
         | Id::Hash(_)

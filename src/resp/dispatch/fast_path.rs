@@ -26,7 +26,7 @@ use crate::connection::{Connection, LoggedArgs, Pending};
 use crate::context::{FastBatch, FastRead, Offer, Target, push_scope_and_name};
 use crate::gateway::Gateway;
 use crate::plan::AccessMode;
-use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, keys};
+use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, KeyError, keys};
 use crate::stats::Timing;
 
 /// A frame is given up after this fraction of a command's timeout, which only begins on the general path.
@@ -54,6 +54,7 @@ impl Gateway {
         let is_open = !std::mem::take(&mut state.batch.has_left_fast_path)
             && self.cx.fast_path.is_enabled
             && state.pool_share.awaited_reply_bytes == 0
+            && !state.client_modes.no_touch
             && input.len() <= INPUT_BYTES_MAX
             && self.cx.group_outages.is_empty()
             && self.cx.postponed_clients.active_client_pause.is_none()
@@ -80,13 +81,17 @@ impl Gateway {
         let database = state.client_modes.database;
         let Offer { reads, calls, parser } = offer;
         let mut add = |command, args: Args<'_>, input_end| {
-            let (key, slot) = keys::command_key_and_slot(command, args).ok()??;
+            let ((key, slot), is_across) = match keys::command_key_and_slot(command, args) {
+                Ok(found) => (found?, false),
+                Err(KeyError::CrossSlot) => (self.key_of_one_group(state, command, args)?, true),
+                Err(KeyError::TooLong(_)) => return None,
+            };
             let is_get =
                 command.id == Id::GET && database == 0 && (1..=KEY_MAX).contains(&key.len());
             if is_get {
                 calls.extend_from_slice(key);
             } else {
-                push_scope_and_name(Scope::of(database), command, calls);
+                push_scope_and_name(Scope { database, is_across }, command, calls);
                 args.iter_from(1).for_each(|it| push_argument(calls, it));
             }
             reads.push(FastRead { command, slot, is_get, input_end, call_end: calls.len() });
@@ -121,6 +126,22 @@ impl Gateway {
         let gains = offer.reads.len() > 1 || command.has(Flags::FAST);
         (gains && self.cx.fast_path.has_room(target, offer, &self.cx.calls.client))
             .then_some(target)
+    }
+
+    /// Returns the first key and slot of a read of several slots, if the client may combine them and one group has them all.
+    /// A group that no longer has them answers with an error, which sends the read on the general path.
+    #[inline(never)]
+    fn key_of_one_group<'a>(
+        &self,
+        state: &Connection,
+        command: &Command,
+        args: Args<'a>,
+    ) -> Option<(&'a [u8], Slot)> {
+        let mut keys = keys::command_keys(command, args).map(|key| (key, Slot::of_key(key)));
+        let (first, view) = (keys.next()?, &self.cx.topology);
+        let group = view.group_of(first.1);
+        let is_in_group = self.cx.is_single_group || keys.all(|it| view.group_of(it.1) == group);
+        (is_in_group && state.mode().proxies()).then_some(first)
     }
 
     /// Stages the offered reads, of which the `first` is admitted. Returns the bytes of their input.

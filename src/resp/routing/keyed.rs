@@ -72,15 +72,7 @@ impl Router {
             Route::OneGroup(OneGroupCallKind::Plain) if is_untouched => {
                 send_no_touch_read(cx, state, called, args, plan, slot, scope)
             }
-            Route::OneGroup(OneGroupCallKind::Plain)
-                if cx.fast_path.offered_target.is_some()
-                    && plan.access.mode == AccessMode::Read
-                    && state.batch.in_flight == 0 =>
-            {
-                let first = state.begin_call(called, plan.access, ReplyShape::ValueOrNull, cx.now);
-                cx.fast_path.admitted = Some(first);
-                Verdict::InFlight
-            }
+            _ if fits_fast_path(cx, state, plan) => admit_to_fast_path(cx, state, called, plan),
             Route::OneGroup(OneGroupCallKind::Plain) => {
                 send_key_command(cx, state, called, args, plan, scope, RoutingKey { key, slot })
             }
@@ -92,7 +84,7 @@ impl Router {
         }
     }
 
-    /// Starts a subcommand whose key is its third word, as in `OBJECT ENCODING key`. Statistics count it as its parent.
+    /// Starts a subcommand whose key is its third word, as in `FEED INFO key`. Statistics count it as its parent.
     pub(crate) fn run_keyed_subcommand(
         &self,
         cx: &mut Context,
@@ -135,10 +127,34 @@ impl Router {
             Ok(Plan { route: Route::Blocking(BlockingWaitLocation::Gateway), .. }) => {
                 self.advance_wait(cx, state, &BlockingCommand::parse(state, command, args))
             }
+            Ok(plan) if fits_fast_path(cx, state, plan) => {
+                admit_to_fast_path(cx, state, command, plan)
+            }
             Ok(plan) => self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work),
             Err(status) => status,
         }
     }
+}
+
+/// Whether the command begins a batch that was offered to the fast path, and the planner sends it to one group as a read.
+#[inline]
+fn fits_fast_path(cx: &Context, state: &Connection, plan: Plan) -> bool {
+    cx.fast_path.offered_target.is_some()
+        && matches!(plan.route, Route::OneGroup(_))
+        && plan.access.mode == AccessMode::Read
+        && state.batch.in_flight == 0
+}
+
+#[inline]
+fn admit_to_fast_path(
+    cx: &mut Context,
+    state: &mut Connection,
+    command: &'static Command,
+    plan: Plan,
+) -> Verdict {
+    let first = state.begin_call(command, plan.access, ReplyShape::ValueOrNull, cx.now);
+    cx.fast_path.admitted = Some(first);
+    Verdict::InFlight
 }
 
 /// Sends a command to its group: as a Redis command, or as the equivalent operation of the native protocol.

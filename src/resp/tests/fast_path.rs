@@ -200,6 +200,34 @@ fn reads_of_any_kind_and_database_share_a_batch_until_one_fails() {
 }
 
 #[test]
+fn a_read_of_several_slots_takes_it_while_one_group_has_them() {
+    let (mut env, [cluster_client]) = start();
+    let client = env.connect_plain(7);
+    let map = env.gateway.topology().map.clone();
+    let is_near = |key: &String| map.group_of(Slot::of_key(key.as_bytes()));
+    let is_near = |key: &String| is_near(key) == map.group_of(Slot::of_key(b"a"));
+    let keys = || ('b'..='z').map(String::from);
+    let (near, far) = (keys().find(is_near).unwrap(), keys().find(|it| !is_near(it)).unwrap());
+
+    begin(&mut env, client, &format!("MGET {{a}}1 {near}\r\nOBJECT ENCODING {near}\r\n"));
+    let calls = [format!("ACROSS MGET {{a}}1 {near}"), format!("OBJECT ENCODING {near}")];
+    assert_eq!(take_frames(&mut env), [(1, calls.to_vec())]);
+    let replies = ["*2\r\n_\r\n_\r\n", "_\r\n"].map(|it| (Status::Ok, it));
+    answer_with(&mut env, 1, Outcome::Ok, &replies);
+    assert_eq!(env.take_replies(client), "*2\r\n$-1\r\n$-1\r\n$-1\r\n");
+
+    let refusal = env.send(cluster_client, &format!("GET {{a}}1\r\nMGET {{a}}1 {near}\r\n"));
+    assert!(refusal.starts_with(&format!("{USUAL}-CROSSSLOT")), "{refusal}");
+
+    let untouching = env.connect_plain(8);
+    assert_eq!(env.send(untouching, "CLIENT NO-TOUCH ON\r\n"), "+OK\r\n");
+    for (client, key) in [(client, far), (untouching, near)] {
+        env.gateway.on_input(client, format!("MGET {{a}}1 {key}\r\n").as_bytes(), env.now);
+        assert_eq!(take_frames(&mut env), [], "{key}");
+    }
+}
+
+#[test]
 fn a_follower_forwards_whole_batches_and_falls_back_if_the_leader_is_silent() {
     let (mut env, [_]) = start();
     let [first, second] = [7, 8].map(|client| env.connect_plain(client));

@@ -168,9 +168,10 @@ fn what_only_reads_needs_no_right_to_write_and_passes_a_pause() {
 }
 
 #[test]
-fn a_keyed_subcommand_counts_for_its_container() {
+fn a_keyed_subcommand_is_counted_by_its_own_name() {
     let (mut gateways, client) = Gateways::atomic(1).with_client();
     gateways.say(client, "SET a 1\r\nOBJECT ENCODING a\r\nOBJECT REFCOUNT a");
     let counts = gateways.say(client, "INFO commandstats");
-    assert!(counts.contains("cmdstat_object:calls=2,"), "{counts}");
+    assert!(counts.contains("cmdstat_object|encoding:calls=1,"), "{counts}");
+    assert!(counts.contains("cmdstat_object|refcount:calls=1,"), "{counts}");
 }
