@@ -75,7 +75,14 @@ impl SlotTables {
 
     /// Returns the number of keys of `database` in `slot`, including expired keys that are not yet removed.
     pub fn key_count_in(&self, slot: Slot, database: u8) -> u64 {
-        self.stored_key_counts(slot)[usize::from(self.database_map(slot).stored_number(database))]
+        let sizes = self.database_stats.sizes_by_slot.get(&slot);
+        match self.database_map(slot).stored_number(database) {
+            0 => self.table(slot).map_or(0, |table| {
+                let others = sizes.map_or(0, |it| sum_sizes(it).0);
+                table.len() as u64 - u64::from(table.totals().internal_count) - others
+            }),
+            stored => sizes.map_or(0, |it| it[usize::from(stored)].0),
+        }
     }
 
     /// Returns the number of keys that `slot` stores under each database number, whatever `SWAPDB` has made of it.

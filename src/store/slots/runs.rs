@@ -47,9 +47,7 @@ impl SlotTables {
         const ENTRIES_MAX: usize = 16;
         let table = |ahead| self.table(Slot::new(slot.number() + ahead)?);
         table(8).into_iter().for_each(Table::prefetch_header);
-        table(6).into_iter().for_each(Table::prefetch_index_header);
         if let Some(table) = table(4) {
-            table.prefetch_bucket(0);
             (0..table.len().min(ENTRIES_MAX)).for_each(|at| table.prefetch_entry(at, false));
         }
         if let Some(table) = table(2) {

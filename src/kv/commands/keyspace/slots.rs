@@ -78,17 +78,30 @@ impl<'a> ScanResult<'a> {
         search: &ScanArgs<'_>,
     ) -> u32 {
         let (tables, stored) = (space.tables(), space.physical_database(slot));
+        let examine = |found: &mut Self, entry: &'a Entry| {
+            found.visited_count += 1;
+            sunstar_meter::tick(10);
+            let is_own = entry.is_user_key_in_database(stored);
+            found.examined_count += u64::from(is_own);
+            if is_own && search.matches(entry) && !tables.is_expired(slot, entry) {
+                found.bytes += entry.key().len() + 16;
+                found.found_keys.push(entry.key());
+            }
+        };
+        // A slot that fits the page needs no cursor. Its entries are then read as they lie in memory, not by their hashes.
+        let entries = tables.slot_totals(slot).1 as u64;
+        if cursor == 0 && self.examined_count + entries <= search.count && !space.is_in_log_entry()
+        {
+            let before = (self.found_keys.len(), self.bytes);
+            tables.slot_entries(slot, 0).for_each(|entry| examine(self, entry));
+            if self.bytes <= SCAN_BYTES_MAX {
+                return 0;
+            }
+            self.found_keys.truncate(before.0);
+            self.bytes = before.1;
+        }
         loop {
-            cursor = tables.scan(slot, cursor, |entry| {
-                self.visited_count += 1;
-                sunstar_meter::tick(10);
-                let is_own = entry.is_user_key_in_database(stored);
-                self.examined_count += u64::from(is_own);
-                if is_own && search.matches(entry) && !tables.is_expired(slot, entry) {
-                    self.bytes += entry.key().len() + 16;
-                    self.found_keys.push(entry.key());
-                }
-            });
+            cursor = tables.scan(slot, cursor, |entry| examine(self, entry));
             self.visited_count += 1;
             if cursor == 0 || self.is_page_full(space, search) {
                 return cursor;
