@@ -29,6 +29,11 @@ const ROOT_CAUSES: &[RootCause] = &[
         any_node_symptoms: &["awaiting_members", "no_leader", SYMPTOM_RULE],
     },
     RootCause {
+        rule_name: "node_too_old",
+        same_node_symptoms: &["catching_up", "replica_lagging"],
+        any_node_symptoms: &["awaiting_members", "no_leader", "upgrade_pending", SYMPTOM_RULE],
+    },
+    RootCause {
         rule_name: "awaiting_members",
         same_node_symptoms: &["node_down", "replica_down"],
         any_node_symptoms: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM_RULE],

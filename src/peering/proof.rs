@@ -87,7 +87,8 @@ impl CallerExchange {
         let refusal = refusal.unwrap_or_else(|| {
             format!(
                 "{UNPROVEN_CODE} {node} has not proved this node's password: give all nodes the same \
-                 --password-file, or add --cluster-version-max 9 while {node} runs an earlier release"
+                 --password-file. If {node} runs an earlier release, start it with this one. Until a cluster has \
+                 version 10, --cluster-version-max 9 lets it run 0.1.7"
             )
         });
         PeerHelloReply { protocol, cluster, node, refusal: Some(refusal), ..Default::default() }

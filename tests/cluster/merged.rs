@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use sunstar::base::GroupId;
+use sunstar::base::{ClusterVersion, GroupId};
 use sunstar_test_appends::assert_appends_survive;
-use sunstar_testbed::{Cluster, Progress, wait_for};
+use sunstar_testbed::{Cluster, Progress, wait_for, wait_until};
 
 use crate::support::lanes::await_merging;
-use crate::support::{THREE_SMP2, testbed};
+use crate::support::{THREE_SMP2, items, testbed};
 
 const CLIENTS: usize = 6;
 /// The group with three lanes: the first to join.
@@ -41,6 +41,11 @@ fn under_load(arguments: &[&str], disturb: impl FnOnce(&mut Cluster, &Progress))
     cluster.ctl().done(&["leave", "g1,g2,g3,g4,g5,g6", "--wait"]);
     // `ctl drain --wait` sends this query for every lane.
     cluster.ctl().done(&["group", "members", "g7.1"]);
+    wait_until("every lane shows the version", || {
+        let status = cluster.all()[0].json("/status");
+        let mut replicas = items(&status["cores"]).flat_map(|core| items(&core["groups"]));
+        replicas.all(|it| it["version"] == ClusterVersion::NEWEST.0)
+    });
     assert_appends_survive(&mut cluster, CLIENTS, disturb);
 }
 

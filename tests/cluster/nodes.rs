@@ -1,5 +1,8 @@
 //! Tests the changes of nodes, groups and slots that a cluster refuses, or that a node misses.
 
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
 use serde_json::{Value, json};
 use sunstar_testbed::{Cluster, Ctl, Shape, free_address, http, wait_until};
 
@@ -31,6 +34,35 @@ fn a_node_whose_program_is_older_than_the_cluster_is_not_added() {
         assert_eq!(code, if is_added { 200 } else { 409 }, "{text}");
         assert_eq!(text.contains("too old to join") && text.contains("or a later one"), !is_added);
     }
+}
+
+#[test]
+fn a_node_does_not_join_a_cluster_whose_version_it_does_not_serve() {
+    let mut cluster = testbed().start(ONE);
+    let (admin, seed) =
+        (cluster.all()[0].config().admin, TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut config = cluster.config_to_join(2);
+    config.join_through(seed.local_addr().unwrap());
+    // The seed passes every request on to the node, but shows an older version in its status.
+    std::thread::spawn(move || {
+        for mut caller in seed.incoming().flatten() {
+            let mut request = [0; 4_096];
+            let length = caller.read(&mut request).unwrap();
+            if request.starts_with(b"GET /status") {
+                let body = r#"{"cores":[{"groups":[{"group":0,"version":8}]}]}"#;
+                let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len());
+                _ = caller.write_all((head + body).as_bytes());
+            } else if let Ok(mut node) = TcpStream::connect(admin) {
+                node.write_all(&request[..length]).unwrap();
+                _ = std::io::copy(&mut node, &mut caller);
+            }
+        }
+    });
+    let joiner = cluster.add(config);
+    joiner.start();
+    joiner.await_log("the cluster is at version 8");
+    let (_, map) = cluster.all()[0].get("/placement");
+    assert!(map.contains("\"node\":1") && !map.contains("\"node\":2"), "{map}");
 }
 
 #[test]

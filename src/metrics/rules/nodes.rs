@@ -14,6 +14,21 @@ use crate::report::{PeerReport, REMOVED_MESSAGE, RedisListener};
 pub(super) const RULES: &[Rule] = &[
     NODE_REMOVED,
     NODE_REFUSED,
+    Rule {
+        name: "node_too_old",
+        severity: Critical,
+        grace_s: 0,
+        alert_after: Some("1m"),
+        description: "Another node knows no version that is served",
+        remedy: "Start all nodes with this release, without `--cluster-version-max`.",
+        check: Check::PerPeer(|_, peer| {
+            let newest = peer.knows.filter(|&it| !ClusterVersion(it).is_served())?;
+            Some(format!(
+                "{} is refused, because it knows only cluster version {newest}",
+                peer.node
+            ))
+        }),
+    },
     NODE_DOWN,
     DRAINED_NODE_DOWN,
     Rule {

@@ -21,7 +21,8 @@ fn rules_trigger_at_their_thresholds() {
     let expires: SampleMutator = |it, _, seconds| {
         it.report.security.certificate_expires_at = Some(START_UNIX_SECS + seconds);
     };
-    let cases: [(&str, u64, u64, SampleMutator); 22] = [
+    let cases: [(&str, u64, u64, SampleMutator); 23] = [
+        ("node_too_old", 9, 8, |it, _, newest| it.report.peers[1].knows = newest.try_into().ok()),
         ("client_port_unreachable", 9, 2, |it, _, node| {
             it.report.cores[0].meters.unresponsive_nodes.push(NodeId(node));
         }),

@@ -229,6 +229,10 @@ impl Reactor {
         for lane in statuses.iter_mut().flat_map(|status| &mut status.lanes) {
             lane.leader = self.host.leader_of(lane.lane);
         }
+        // A further lane applies no entries itself, so its own state would show the first version for ever.
+        for status in statuses.iter_mut().filter(|it| it.group.lane() > 0) {
+            status.version = self.host.core.cluster_version().0;
+        }
         statuses.cold_sort_by_key(|status| status.group);
         statuses
     }

@@ -3,6 +3,7 @@
 //! ```text
 //!   settings and disk are in order
 //!   ─▶ GET /map of a node of the cluster      nobody else has this id, or listens here
+//!   ─▶ GET /status                            the cluster's version is served
 //!   ─▶ POST /placement: add this node         again, while no leader is there to do it
 //!   ─▶ GET /map until this node is in it      with the cluster's id
 //!   ─▶ formats the directory, keeps the map, starts
@@ -220,6 +221,11 @@ impl JoinAttempt<'_> {
         if self.is_node_added {
             return Ok(Err("the node that was asked does not know yet of this one".to_owned()));
         }
+        if fetched.map.node(me.id).is_none()
+            && let Err(cause) = check_version_served(&self.config.seed_address)
+        {
+            return Ok(Err(cause));
+        }
         let wait_reason = match self.request_add_node() {
             Ok(_) => None,
             Err(error) if error.has_reason(GroupError::NoChange) => None,
@@ -277,6 +283,18 @@ impl JoinAttempt<'_> {
              was, and let it in with `sunstar ctl member replace {node}`"
         )))
     }
+}
+
+/// Checks that the cluster at `seed` has a version that this program serves. An older one would give this node replicas, and
+/// wait for them for ever. A cluster that has just started passes a moment later.
+fn check_version_served(seed: &str) -> Result<(), String> {
+    let status = status::fetch_node_status(seed, false).map_err(|it| it.cause().to_owned())?;
+    status.cluster_version().filter(|it| !it.is_served()).map_or(Ok(()), |version| {
+        Err(format!(
+            "the cluster is at version {version}, which this release does not serve. Unless it has just started, \
+             upgrade it first (docs/upgrades.md)"
+        ))
+    })
 }
 
 /// Returns whether `node` is up, according to the node at the address `seed`.

@@ -22,10 +22,10 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// Returns the highest cluster version among the node's replicas, if it has any.
+    /// Returns the highest cluster version among the node's replicas, if it has any. The first release names none.
     pub fn cluster_version(&self) -> Option<ClusterVersion> {
-        let versions = self.replicas().filter_map(|it| u8::try_from(it["version"].as_u64()?).ok());
-        versions.max().map(ClusterVersion)
+        let named = |it: &Value| it["version"].as_u64()?.try_into().ok().map(ClusterVersion);
+        self.replicas().map(|it| named(it).unwrap_or(ClusterVersion::FIRST)).max()
     }
 }
 
