@@ -80,11 +80,12 @@ impl Tuning {
     }
 }
 
-/// Whether a setting differs from node to node, or would lock `dev` out of its nodes.
+/// Whether a setting differs from node to node, would take another node's ports, or would lock `dev` out of its nodes.
 fn is_chosen_by_dev(setting: &Setting) -> bool {
     let joins =
         ["cluster.initial_nodes", "cluster.initial_state", "cluster.join", "cluster.join_as"];
     ["node", "security", "tls"].contains(&setting.section())
         || setting.name.ends_with("addr")
+        || setting.name == "resp.core_ports"
         || joins.contains(&setting.name)
 }
