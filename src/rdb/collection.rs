@@ -2,12 +2,13 @@
 
 use std::io::Read;
 use std::iter;
+use std::ops::RangeInclusive;
 
 use sunstar_meter::append_with_yields;
 
-use crate::input::Input;
+use crate::input::{Input, StringEncoding};
 use crate::{
-    CollectionSummary, Element, Error, StreamId, StreamState, Value, expiring_hash, packed,
+    CollectionSummary, Element, Error, StreamId, StreamState, Value, expiring_hash, packed, payload,
 };
 
 /// The type of a collection. The numbers are the codes of the encodings that are written.
@@ -41,6 +42,13 @@ pub struct Collection {
 
 /// The maximum size of one listpack or other packed encoding, unless the limit on elements is higher.
 pub(crate) const PACKED_BYTES_MAX: usize = 16 << 20;
+
+/// The sizes of a packed collection that may stay undecoded. A shorter one may be empty, which `RESTORE` refuses. A longer one
+/// may take over 256 KiB when it is decoded.
+const UNDECODED_BYTES: RangeInclusive<usize> = 12..=16 << 10;
+
+/// What precedes a packed node of a list.
+const PACKED_CONTAINER: u8 = 2;
 
 /// A collection of so many elements and bytes is read without growing.
 const SMALL_ELEMENTS: usize = 16;
@@ -173,11 +181,7 @@ pub(crate) fn read_collection(
     total_bytes_max: usize,
 ) -> Result<Value, Error> {
     let mut builder = CollectionBuilder {
-        collection: Some(Collection {
-            lengths: Vec::with_capacity(SMALL_ELEMENTS),
-            bytes: Vec::with_capacity(SMALL_BYTES),
-            ..Collection::new(kind)
-        }),
+        collection: Some(Collection::new(kind)),
         name: Vec::new(),
         awaits_value: false,
         string_bytes_max: input.string_bytes_max,
@@ -186,18 +190,34 @@ pub(crate) fn read_collection(
     let string = &mut Vec::new();
     let count = if matches!(code, 1..=5 | 14 | 18) { input.read_len()? } else { 1 };
     for _ in 0..count {
-        let unpack = match code {
-            9 => packed::decode_zipmap,
-            10 | 12..=14 => packed::decode_ziplist,
-            11 => packed::decode_intset,
-            16 | 17 | 20 => input.listpack_decoder,
-            18 if input.read_len()? == 2 => input.listpack_decoder,
-            _ => packed::decode_unpacked,
+        // With each decoder: how a value begins that has only this one packed string.
+        let (unpack, head): (packed::DecodeFn, &[u8]) = match code {
+            9 => (packed::decode_zipmap, &[code]),
+            10 | 12 | 13 => (packed::decode_ziplist, &[code]),
+            11 => (packed::decode_intset, &[code]),
+            14 => (packed::decode_ziplist, &[code, 1]),
+            16 | 17 | 20 => (input.listpack_decoder, &[code]),
+            18 if input.read_len()? == PACKED_CONTAINER.into() => {
+                (input.listpack_decoder, &[code, 1, PACKED_CONTAINER])
+            }
+            _ => (packed::decode_unpacked, &[]),
         };
-        builder.read(input, unpack, string)?;
+        let encoding = input.read_encoding()?;
+        if input.keeps_packed
+            && count == 1
+            && !head.is_empty()
+            && let Some(body) =
+                input.copy_stored(head, encoding, UNDECODED_BYTES, payload::FOOTER_BYTES)?
+        {
+            return Ok(Value::Dump(payload::append_footer(body, payload::VERSION)));
+        }
+        builder.read(input, encoding, unpack, string)?;
         match code {
             3 => builder.push(&input.read_score_text()?).ok_or(INVALID_COLLECTION)?,
-            4 => builder.read(input, packed::decode_unpacked, string)?,
+            4 => {
+                let encoding = input.read_encoding()?;
+                builder.read(input, encoding, packed::decode_unpacked, string)?;
+            }
             5 => builder
                 .push_score(f64::from_le_bytes(input.read_array()?))
                 .ok_or(INVALID_COLLECTION)?,
@@ -230,15 +250,18 @@ impl CollectionBuilder {
     fn read(
         &mut self,
         input: &mut Input<impl Read>,
+        encoding: StringEncoding,
         unpack: packed::DecodeFn,
         string: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        if self.collection.is_none() {
-            return input.skip_string();
-        }
-        if !input.read_string_into(input.packed_bytes_max(PACKED_BYTES_MAX), string)? {
+        let Some(collection) = &mut self.collection else { return input.skip_body(encoding) };
+        if !input.read_body_into(encoding, input.packed_bytes_max(PACKED_BYTES_MAX), string)? {
             self.collection = None;
             return Ok(());
+        }
+        if collection.lengths.is_empty() {
+            collection.lengths.reserve(SMALL_ELEMENTS);
+            collection.bytes.reserve(string.len().clamp(SMALL_BYTES, *UNDECODED_BYTES.end()));
         }
         unpack(string, &mut |text| self.push(text)).ok_or(INVALID_COLLECTION)
     }

@@ -1,6 +1,7 @@
 //! Reads RDB lengths and strings, the primitives of the format.
 
 use std::io::Read;
+use std::ops::RangeInclusive;
 
 use sunstar_base::ReplayRules;
 use sunstar_base::decimal::Decimal;
@@ -8,6 +9,7 @@ use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_meter::{self as meter, BYTES_BETWEEN_YIELD_CHECKS};
 
 use self::StringEncoding::{Compressed, Integer, Plain};
+use crate::output::{push_length, push_length_u64};
 use crate::packed::{self, DecodeFn};
 use crate::{Crc64Digest, Error, new_digest};
 
@@ -21,6 +23,8 @@ pub(crate) struct Input<R> {
     pub(crate) listpack_decoder: DecodeFn,
     /// The behaviours enabled by the cluster version. Values of a type that this version lacks are skipped.
     pub(crate) rules: ReplayRules,
+    /// Whether a small packed collection is read as a [`Value::Dump`](crate::Value::Dump).
+    pub(crate) keeps_packed: bool,
 }
 
 /// Gathers the bytes of short reads, because the checksum is fast only over long runs.
@@ -48,7 +52,15 @@ impl BufferedDigest {
 /// The maximum LZF expansion ratio: three bytes decompress to at most 264.
 const LZF_EXPANSION_MAX: usize = 88;
 
-enum StringEncoding {
+/// The first byte of a compressed string.
+const LZF_TAG: u8 = 0xC3;
+
+/// That tag and two lengths.
+const ENCODING_BYTES_MAX: usize = 1 + 2 * 9;
+
+/// What the first bytes of a string say about the rest.
+#[derive(Clone, Copy)]
+pub(crate) enum StringEncoding {
     Plain(u64),
     Integer(i64),
     Compressed { stored_len: u64, original_len: u64 },
@@ -68,6 +80,7 @@ impl<R: Read> Input<R> {
             string_bytes_max: LONG_VALUE_MAX,
             listpack_decoder: packed::decode_listpack,
             rules: ReplayRules::NEWEST,
+            keeps_packed: false,
         }
     }
 
@@ -115,16 +128,19 @@ impl<R: Read> Input<R> {
 
     pub(crate) fn read_string_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
         let mut string = Vec::new();
-        Ok(self.read_string_into(limit, &mut string)?.then_some(string))
+        let encoding = self.read_encoding()?;
+        Ok(self.read_body_into(encoding, limit, &mut string)?.then_some(string))
     }
 
-    /// Replaces the content of `string` with the next string. Skips that and returns false if it exceeds `limit` bytes.
-    pub(crate) fn read_string_into(
+    /// Replaces the content of `string` with the string whose `encoding` was just read. Skips that and returns false if it
+    /// exceeds `limit` bytes.
+    pub(crate) fn read_body_into(
         &mut self,
+        encoding: StringEncoding,
         limit: usize,
         string: &mut Vec<u8>,
     ) -> Result<bool, Error> {
-        match self.read_encoding()? {
+        match encoding {
             Integer(number) => Decimal::new(number).as_slice().clone_into(string),
             Plain(length) => match checked_length(length, limit) {
                 Some(length) => self.read_bytes(length, string)?,
@@ -151,18 +167,53 @@ impl<R: Read> Input<R> {
     }
 
     pub(crate) fn skip_string(&mut self) -> Result<(), Error> {
-        match self.read_encoding()? {
+        let encoding = self.read_encoding()?;
+        self.skip_body(encoding)
+    }
+
+    pub(crate) fn skip_body(&mut self, encoding: StringEncoding) -> Result<(), Error> {
+        match encoding {
             Integer(_) => Ok(()),
             Plain(stored_len) | Compressed { stored_len, .. } => self.skip(stored_len),
         }
     }
 
-    fn read_encoding(&mut self) -> Result<StringEncoding, Error> {
+    /// Returns `head` and then the string whose `encoding` was just read, as it is stored, with room for `spare` bytes more.
+    /// Reads nothing and returns `None` unless it has one of the `lengths` both stored and decoded.
+    pub(crate) fn copy_stored(
+        &mut self,
+        head: &[u8],
+        encoding: StringEncoding,
+        lengths: RangeInclusive<usize>,
+        spare: usize,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let fitting = |length| usize::try_from(length).ok().filter(|it| lengths.contains(it));
+        let (stored, original) = match encoding {
+            Plain(length) => (fitting(length), None),
+            Compressed { stored_len, original_len } => {
+                (fitting(original_len).and(fitting(stored_len)), Some(original_len))
+            }
+            Integer(_) => (None, None),
+        };
+        let Some(stored) = stored else { return Ok(None) };
+        let mut copy = Vec::with_capacity(head.len() + ENCODING_BYTES_MAX + stored + spare);
+        copy.extend_from_slice(head);
+        copy.extend(original.map(|_| LZF_TAG));
+        push_length(&mut copy, stored);
+        if let Some(original) = original {
+            push_length_u64(&mut copy, original);
+        }
+        let start = copy.len();
+        copy.resize(start + stored, 0);
+        self.read_exact(&mut copy[start..]).map(|()| Some(copy))
+    }
+
+    pub(crate) fn read_encoding(&mut self) -> Result<StringEncoding, Error> {
         Ok(match self.read_byte()? {
             0xC0 => Integer(i8::from_le_bytes(self.read_array()?).into()),
             0xC1 => Integer(i16::from_le_bytes(self.read_array()?).into()),
             0xC2 => Integer(i32::from_le_bytes(self.read_array()?).into()),
-            0xC3 => Compressed { stored_len: self.read_len()?, original_len: self.read_len()? },
+            LZF_TAG => Compressed { stored_len: self.read_len()?, original_len: self.read_len()? },
             first => Plain(self.decode_length(first)?),
         })
     }

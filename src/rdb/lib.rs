@@ -32,12 +32,12 @@ mod writer;
 pub use collection::{Collection, Type};
 pub use error::Error;
 pub use expiring_hash::shifted_expiry;
-pub use reader::{Item, Reader, Record};
+pub use reader::{Decoding, Item, Reader, Record};
 pub use stream_id::StreamId;
 pub use stream_state::{Consumer, ConsumerGroup, PendingEntry, StreamState};
 pub use summary::{CollectionSummary, Element};
 pub use value::{TypeName, Value};
-pub use writer::{CollectionWriter, Writer};
+pub use writer::{CollectionWriter, FragmentEnd, Writer};
 
 /// The RDB version of Redis 7.4.
 pub const REDIS_7_4_VERSION: u16 = 12;

@@ -16,10 +16,11 @@ use crate::{
 };
 
 /// The maximum number of bytes that a payload adds to its string: type, length, version and checksum.
-const DUMP_OVERHEAD_MAX: usize = 1 + 5 + 2 + 8;
+const DUMP_OVERHEAD_MAX: usize = 1 + 5 + FOOTER_BYTES;
+pub(crate) const FOOTER_BYTES: usize = 2 + 8;
 
 /// The RDB version of Redis 7.2, the newest that both Redis and Valkey accept.
-const VERSION: u16 = 11;
+pub(crate) const VERSION: u16 = 11;
 
 /// Encodes a string as a `DUMP` payload.
 pub fn dump_string(value: &[u8]) -> Vec<u8> {
@@ -68,7 +69,7 @@ pub fn dump_has_field_ttls(payload: &[u8]) -> bool {
     payload.first() == Some(&expiring_hash::REDIS_HASH_TYPE)
 }
 
-fn append_footer(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
+pub(crate) fn append_footer(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
     payload.extend(version.to_le_bytes());
     payload.extend(checksum_of(&payload).to_le_bytes());
     payload

@@ -22,6 +22,16 @@ pub struct Reader<R> {
     failed_key: Option<Vec<u8>>,
 }
 
+/// How much of a file a [`Reader`] decodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decoding {
+    /// Every value is decoded, and thereby checked.
+    Whole,
+    /// A small packed collection is a [`Value::Dump`], which is not empty and has no field that expires. Nothing in it is
+    /// checked, so this is for a file that has been read whole before.
+    KeepPacked,
+}
+
 /// An item of an RDB file. Size hints, eviction statistics and server properties are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
@@ -74,6 +84,13 @@ impl<R: Read> Reader<R> {
             }),
             version => Err(Error::UnknownVersion(version)),
         }
+    }
+
+    /// Sets how much is decoded. By default that is all.
+    #[must_use]
+    pub fn with_decoding(mut self, decoding: Decoding) -> Self {
+        self.input.keeps_packed = decoding == Decoding::KeepPacked;
+        self
     }
 
     /// Bytes read so far.

@@ -41,6 +41,29 @@ fn expiring_hash(a: &str) -> Collection {
 }
 
 #[test]
+fn a_packed_collection_that_is_not_decoded_restores_to_the_same_value() {
+    let mut empty = b"REDIS0011\x10\x01k\x07\x07\0\0\0\0\0\xff\xff".to_vec();
+    empty.extend([0; 8]);
+    let mut type_codes = std::collections::BTreeSet::new();
+    for file in FIXTURES.into_iter().chain([&empty[..]]) {
+        let mut reader = Reader::new(file).unwrap().with_decoding(Decoding::KeepPacked);
+        for expected in read_items(file).unwrap() {
+            let mut item = reader.next_item().unwrap().unwrap();
+            if let Item::Key(Record { value, .. }) = &mut item
+                && let Value::Dump(dump) = value
+            {
+                assert_ne!(file, empty, "`RESTORE` refuses an empty collection");
+                type_codes.insert(dump[0]);
+                *value = payload::read_dump(dump).unwrap();
+            }
+            assert_eq!(item, expected);
+        }
+        assert_eq!(reader.next_item().unwrap(), None, "the checksum is right");
+    }
+    assert!(type_codes.is_superset(&[11, 13, 14, 16, 17, 18].into()), "{type_codes:?}");
+}
+
+#[test]
 fn deadlines_are_written_for_redis_or_for_valkey() {
     for (is_for_valkey, header) in [(false, b"REDIS0012"), (true, b"VALKEY080")] {
         let mut writer = Writer::new(std::io::Cursor::new(Vec::new())).for_valkey(is_for_valkey);
@@ -52,6 +75,25 @@ fn deadlines_are_written_for_redis_or_for_valkey() {
     let dumped = payload::dump_collection(&expiring_hash("1"));
     assert_eq!(payload::read_dump(&dumped).unwrap(), Value::Collection(expiring_hash("1")));
     assert_eq!(payload::read_with_limits(&dumped, 3, u16::MAX).unwrap(), Value::TooLarge);
+}
+
+#[test]
+fn fragments_keep_their_databases_and_raise_the_version_of_their_file() {
+    let mut file = Writer::new(std::io::Cursor::new(Vec::new()));
+    for database in [3, 0] {
+        let mut bytes = Vec::new();
+        let mut fragment = Writer::fragment(&mut bytes);
+        fragment.select_database(database);
+        fragment.write_collection(b"k", &expiring_hash("1"), None).unwrap();
+        let end = fragment.finish_fragment().unwrap();
+        file.append_fragment_bytes(&bytes).unwrap();
+        file.end_fragment(end);
+    }
+    let file = file.finish_file().unwrap().into_inner();
+    let (key, value) = (Some(b"k".to_vec()), Value::Collection(expiring_hash("1")));
+    let record = Record { database: 0, key, value, expiry_ms: None };
+    let expected = [3, 0].map(|database| Item::Key(Record { database, ..record.clone() }));
+    assert_eq!((&file[..9], &read_items(&file).unwrap()[..]), (&b"REDIS0012"[..], &expected[..]));
 }
 
 /// Returns a key that holds a collection. `elements` is a space-separated list of `name=value`.

@@ -15,6 +15,8 @@ pub enum Value {
     String(Vec<u8>),
     /// A hash, list, set, sorted set or stream.
     Collection(Collection),
+    /// A small collection that was not decoded, as a payload for `RESTORE`. See [`Decoding`](crate::Decoding).
+    Dump(Vec<u8>),
     /// The value was skipped because it, or one of its elements, exceeds the size limit.
     TooLarge,
     /// The value was skipped because its type is not supported.

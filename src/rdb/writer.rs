@@ -12,10 +12,17 @@ use crate::{Collection, CollectionSummary, Crc64Digest, Element, StreamState, co
 /// A buffered writer of RDB version 9, which Redis 5 and later and every Valkey can load.
 pub struct Writer<W> {
     out: BufferedSink<W>,
-    database: u8,
+    /// The selected database; `None` if that is not known.
+    database: Option<u8>,
     is_for_redis_8_8: bool,
     is_for_valkey: bool,
     /// The header of a newer RDB version, if the keys written so far require one.
+    required_version_header: Option<&'static [u8; 9]>,
+}
+
+/// What a file must know of a fragment besides its bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct FragmentEnd {
     required_version_header: Option<&'static [u8; 9]>,
 }
 
@@ -27,11 +34,44 @@ impl<W: Write> Writer<W> {
         let buffer = [&b"REDIS0009"[..], &[code::OP_SELECT_DB, 0]].concat();
         Self {
             out: BufferedSink { sink, running_crc: new_digest(), buffer, write_result: Ok(()) },
-            database: 0,
+            database: Some(0),
             is_for_redis_8_8: false,
             is_for_valkey: false,
             required_version_header: None,
         }
+    }
+
+    /// Begins a *fragment*: keys without a header, which another writer [appends](Self::append_fragment_bytes) to its file.
+    /// The first key needs [`Self::select_database`].
+    pub fn fragment(sink: W) -> Self {
+        let mut writer = Self { database: None, ..Self::new(sink) };
+        writer.out.buffer.clear();
+        writer
+    }
+
+    /// Ends a fragment.
+    ///
+    /// # Errors
+    /// If the sink fails.
+    pub fn finish_fragment(mut self) -> io::Result<FragmentEnd> {
+        self.out.flush_with(&[]);
+        self.out.take_result()?;
+        Ok(FragmentEnd { required_version_header: self.required_version_header })
+    }
+
+    /// Appends the next bytes of a fragment, whose last must be followed by [`Self::end_fragment`].
+    ///
+    /// # Errors
+    /// If the sink fails.
+    pub fn append_fragment_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.append_string_bytes(bytes)
+    }
+
+    /// Notes what the fragment that was just appended needs of the file.
+    pub fn end_fragment(&mut self, end: FragmentEnd) {
+        self.required_version_header =
+            self.required_version_header.max(end.required_version_header);
+        self.database = None;
     }
 
     /// Begins an RDB file with these function libraries. Having any makes it RDB version 10, which requires Redis 7.
@@ -62,7 +102,7 @@ impl<W: Write> Writer<W> {
 
     /// Selects the database for the keys that follow. Redis accepts databases in any order.
     pub fn select_database(&mut self, database: u8) {
-        if std::mem::replace(&mut self.database, database) != database {
+        if self.database.replace(database) != Some(database) {
             self.out.put(&[code::OP_SELECT_DB]);
             push_length(&mut self.out, database.into());
         }

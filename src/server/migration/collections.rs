@@ -3,6 +3,8 @@
 use std::iter;
 
 use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::decimal::Decimal;
+use sunstar_base::float;
 use sunstar_rdb::{Collection, Type, payload};
 
 use super::streams;
@@ -18,19 +20,22 @@ pub(super) fn to_commands<'a>(
     value: &'a Collection,
     expiry_ms: Option<i64>,
 ) -> EncodedCommandIter<'a> {
-    // Raise the expiry time to at least 1 ms, because `RESTORE` treats 0 as no expiry.
-    let expiry = expiry_ms.map_or(0, |expiry| expiry.max(1)).to_string();
     if (1..=COMMAND_SPLIT_BYTES).contains(&value.memory_bytes()) {
         let payload = payload::dump_collection(value);
-        let restore =
-            call_of([&b"RESTORE"[..], key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
-        return Box::new(iter::once(restore));
+        return Box::new(iter::once(restore_command(key, &payload, expiry_ms)));
     }
     // Set the expiry last. If the key expired midway, the remaining elements would never expire.
-    let set_expiry = expiry_ms.map(|_| call_of([b"PEXPIREAT", key, expiry.as_bytes()]));
+    let set_expiry =
+        expiry_ms.map(|it| call_of([b"PEXPIREAT", key, Decimal::new(it.max(1)).as_slice()]));
     Box::new(
         iter::once(call_of([b"DEL", key])).chain(insert_commands(key, value)).chain(set_expiry),
     )
+}
+
+pub(super) fn restore_command(key: &[u8], payload: &[u8], expiry_ms: Option<i64>) -> Vec<u8> {
+    // Raise the expiry time to at least 1 ms, because `RESTORE` treats 0 as no expiry.
+    let expiry = Decimal::new(expiry_ms.map_or(0, |expiry| expiry.max(1)));
+    call_of([&b"RESTORE"[..], key, expiry.as_slice(), payload, b"REPLACE", b"ABSTTL"])
 }
 
 fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> EncodedCommandIter<'a> {
@@ -52,7 +57,7 @@ fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> EncodedComm
             && let Some([name, value]) = elements.next()
         {
             if collection.kind() == Type::SortedSet {
-                push_argument(&mut call, format!("{:e}", Collection::score(value)).as_bytes());
+                push_score(&mut call, Collection::score(value));
             }
             if collection.kind() != Type::List {
                 push_argument(&mut call, name);
@@ -63,6 +68,13 @@ fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> EncodedComm
         }
         Some(call)
     }))
+}
+
+fn push_score(call: &mut Vec<u8>, score: f64) {
+    match float::as_whole(score) {
+        Some(whole) => push_argument(call, Decimal::new(whole).as_slice()),
+        None => push_argument(call, format!("{score:e}").as_bytes()),
+    }
 }
 
 /// Returns one command per hash field, because each has its own expiry. An expired field stores nothing.

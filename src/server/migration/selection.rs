@@ -62,6 +62,7 @@ pub(super) fn action_for_key(
         {
             return write(key, KeyContent::Collection(value));
         }
+        (None, Value::Dump(payload)) => return write(key, KeyContent::Dump(payload)),
         (None, Value::Unsupported(kind)) => SkipReason::UnsupportedType(kind),
         (None, Value::String(_) | Value::Collection(_) | Value::TooLarge) => {
             SkipReason::ValueTooLarge

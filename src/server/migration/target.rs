@@ -1,8 +1,4 @@
 //! Writes to the target cluster in batches, through the native client, whose retries have exactly-once semantics.
-//!
-//! The target's cluster version is detected by running `LLEN`, `EXISTS` and `HTTL` on keys that begin with `k`. If the
-//! user may not do that, the import warns and assumes the newest version. An older cluster may then refuse data only
-//! after `--flush` has emptied it.
 
 use std::fmt::Display;
 use std::iter;
@@ -12,7 +8,6 @@ use sunstar_base::call::call_of;
 use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::scope::Scope;
-use sunstar_base::signal::Signal;
 use sunstar_base::{SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
@@ -36,6 +31,8 @@ pub(super) enum KeyContent {
     Deleted,
     String(Vec<u8>),
     Collection(Collection),
+    /// A small collection, as a payload for `RESTORE`.
+    Dump(Vec<u8>),
 }
 
 /// The cluster being imported into. Buffered writes are unordered: call [`TargetCluster::flush`] before rewriting a key.
@@ -262,12 +259,6 @@ impl TargetCluster {
                     occupied.extend(held.iter().filter_map(parse_slot));
                     next = parse_slot(end);
                 }
-                // Before cluster version 3 there is only database 0.
-                Reply::Error(error)
-                    if let Some(Signal::UnknownCommand { .. }) = Signal::read(error.as_bytes()) =>
-                {
-                    break;
-                }
                 other => return Err(slot_error(slot, format!("{other:?}"))),
             }
         }
@@ -319,6 +310,9 @@ impl KeyWrite {
         Box::new(iter::once(match (&self.content, self.expiry_ms) {
             (KeyContent::Collection(value), expiry) => {
                 return collections::to_commands(key, value, expiry);
+            }
+            (KeyContent::Dump(payload), expiry) => {
+                collections::restore_command(key, payload, expiry)
             }
             (KeyContent::Deleted, _) => call_of([b"DEL", key]),
             (KeyContent::String(value), None) => call_of([b"SET", key, value]),

@@ -127,7 +127,7 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Outcome<DecodedValue> {
         Err(Error::Checksum | Error::UnknownVersion(_)) => {
             Err(static_error("ERR DUMP payload version or checksum are wrong"))
         }
-        Err(_) => Err(BAD_FORMAT),
+        Ok(Value::Dump(_)) | Err(_) => Err(BAD_FORMAT),
     }
 }
 

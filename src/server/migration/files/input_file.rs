@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use sunstar_cli::failure::Failure;
-use sunstar_rdb::{Item, Reader};
+use sunstar_rdb::{Decoding, Item, Reader};
 
 use crate::report::ProgressPrinter;
 use crate::skipped::describe_rdb_error;
@@ -63,14 +63,16 @@ impl InputFile {
     pub(super) fn read_snapshot(
         &self,
         activity: &str,
+        decoding: Decoding,
         progress: &mut ProgressPrinter,
         mut visit: impl FnMut(Item) -> Result<(), Failure>,
     ) -> Result<SnapshotInfo, Failure> {
         let mut input = self.range_reader(0, self.size)?;
-        let mut reader = Reader::new(&mut input).map_err(|error| {
+        let reader = Reader::new(&mut input).map_err(|error| {
             hint_for_non_rdb_file(&self.first_bytes)
                 .map_or_else(|| self.error(error), |text| self.error(text))
         })?;
+        let mut reader = reader.with_decoding(decoding);
         progress.begin_pass();
         loop {
             let at = reader.position();

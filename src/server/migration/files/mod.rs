@@ -30,6 +30,7 @@ use std::collections::BTreeSet;
 use sunstar_base::SlotSet;
 use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
+use sunstar_rdb::Decoding;
 
 use super::libraries::{Libraries, LibrarySync};
 use super::options::{DatabaseFilter, Options};
@@ -48,6 +49,9 @@ use source_files::SourceFiles;
 /// may be ahead, so they may simply have expired.
 const EXPIRY_MARGIN_MS: i64 = 60_000;
 
+/// The first pass over a source, which changes nothing.
+const CHECKING: &str = "checking";
+
 pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failure> {
     let database_filter = DatabaseFilter(options.database);
     let layouts = open_sources(options)?;
@@ -57,7 +61,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     for (number, layout) in layouts.into_iter().enumerate() {
         let (source, mut libraries) =
             (FileSource::read(layout, now, report)?, Libraries::default());
-        source.for_each_action("checking", database_filter, &mut report.progress, |selected| {
+        source.for_each_action(CHECKING, database_filter, &mut report.progress, |selected| {
             match selected {
                 ImportAction::Write(write) if has_expired(&write, now) => report.expired_keys += 1,
                 ImportAction::Write(write) => {
@@ -123,7 +127,7 @@ fn check_nothing_evicted(
             let ImportAction::Write(write) = selected else { return Ok(()) };
             let may_be_gone = match &write.content {
                 KeyContent::Deleted => true,
-                KeyContent::String(_) => false,
+                KeyContent::String(_) | KeyContent::Dump(_) => false,
                 KeyContent::Collection(value) => value.has_field_ttls(),
             };
             if !may_be_gone && !has_expired(&write, unix_time_ms() + EXPIRY_MARGIN_MS) {
@@ -190,7 +194,9 @@ impl FileSource {
         mut visit: impl FnMut(ImportAction) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         if let Some(part) = &self.snapshot {
-            let info = part.read_snapshot(activity, progress, |item| {
+            let decoding =
+                if activity == CHECKING { Decoding::Whole } else { Decoding::KeepPacked };
+            let info = part.read_snapshot(activity, decoding, progress, |item| {
                 let item = match &self.aof_replay {
                     Some(replay) => replay.keep_if_not_replayed(item),
                     None => Some(item),

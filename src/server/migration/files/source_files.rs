@@ -9,6 +9,7 @@ use std::path::Path;
 
 use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
+use sunstar_rdb::Decoding;
 
 use super::commands::{Argv, CommandReader};
 use super::input_file::{InputFile, read_error};
@@ -92,7 +93,9 @@ impl SourceFiles {
             return Ok(None);
         }
         if let Some(part) = self.snapshot() {
-            part.read_snapshot("loading", progress, |item| replay.load_if_needed(item, skipped))?;
+            part.read_snapshot("loading", Decoding::Whole, progress, |item| {
+                replay.load_if_needed(item, skipped)
+            })?;
         }
         for (part, range) in self.files.iter().zip(&ranges) {
             replay.begin_file();
@@ -119,7 +122,7 @@ impl SourceFiles {
         Ok(match self.snapshot().filter(|_| number == 0) {
             None => 0,
             Some(part) if part.may_have_commands() => part
-                .read_snapshot("reading", progress, |_| Ok(()))?
+                .read_snapshot("reading", Decoding::Whole, progress, |_| Ok(()))?
                 .commands_offset
                 .unwrap_or(part.size),
             Some(part) => part.size,

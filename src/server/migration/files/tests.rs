@@ -65,7 +65,7 @@ fn describe_action(selected: ImportAction) -> String {
             format!("{} entries", it.elements().len() - 1).into()
         }
         KeyContent::Collection(it) => it.elements().flatten().flatten().copied().collect(),
-        KeyContent::Deleted => unreachable!(),
+        KeyContent::Deleted | KeyContent::Dump(_) => unreachable!(),
     };
     let mut text =
         format!("{}/{}={}", write.database, write.key.escape_ascii(), value.escape_ascii());

@@ -15,7 +15,7 @@ use sunstar_base::{Slot, Time};
 use sunstar_cli::errln;
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Clock;
-use sunstar_rdb::Item;
+use sunstar_rdb::{Decoding, Item};
 
 use super::changes::{KeyState, PendingChanges};
 use super::connection::{Connection, IDLE_TIMEOUT};
@@ -305,7 +305,7 @@ impl Follower<'_> {
             let snapshot = self.spool_and_validate(link)?;
             self.target.clear(&self.shard.slots, self.import_job.databases.databases())?;
             self.status.keys = 0;
-            read_items(snapshot, |item| {
+            read_items(snapshot, Decoding::KeepPacked, |item| {
                 self.send_keepalive(link);
                 self.handle_snapshot_item(item, CheckOrWriteMode::Writing)
             })?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sunstar_cli::failure::Failure;
 use sunstar_client::Reply;
-use sunstar_rdb::{Error, Item, Reader};
+use sunstar_rdb::{Decoding, Error, Item, Reader};
 
 use super::connection::{Connection, into_strings};
 use super::endpoint::Endpoint;
@@ -80,7 +80,7 @@ impl ReplicationLink {
         }
         let input = &mut self.connection.reply_reader.input;
         let mut tee = Tee { input: input.by_ref(), copy_writer, write_error: None };
-        let result = read_items(&mut tee, visit);
+        let result = read_items(&mut tee, Decoding::Whole, visit);
         tee.write_error.map_or_else(|| tee.copy_writer.flush(), Err).map_err(tmpdir_error)?;
         let length;
         (length, self.initial_database) = result?;
@@ -123,9 +123,10 @@ impl ReplicationLink {
 /// Passes each snapshot item to `visit`. Returns the snapshot's length and the database in which the stream starts.
 pub(super) fn read_items(
     input: impl Read,
+    decoding: Decoding,
     mut visit: impl FnMut(Item) -> LiveResult<()>,
 ) -> LiveResult<(u64, u64)> {
-    let mut reader = Reader::new(input)?;
+    let mut reader = Reader::new(input)?.with_decoding(decoding);
     loop {
         match reader.next_item() {
             Ok(Some(item)) => visit(item)?,
