@@ -10,13 +10,22 @@ use sunstar_wire::backup::{
 
 use crate::cut::{ConsistentCut, ConsistentCutFinder};
 use crate::files::{BackupIds, BackupWriter, FILE_TARGET_BYTES, FileError, RestorePoint, Verifier};
-use crate::io::{BackupError, BackupIo, Progress, ReplicaId, Request, request_replicas};
+use crate::io::{
+    BackupError, BackupIo, PendingSummary, Progress, ReplicaId, Request, request_replicas,
+};
 use crate::source_queue::SourceQueue;
+
+/// The most files that are checked while the next is fetched.
+const UNVERIFIED_FILES_MAX: usize = 4;
 
 /// A backup that is being written. Each further copy of the cluster's changes adds a restore point to it.
 pub struct Backup {
     id: u64,
     writer: BackupWriter,
+    /// The sealed files that are not stored yet, oldest first, each with its number.
+    unverified_files: VecDeque<(u64, Box<dyn PendingSummary>)>,
+    /// Who has sent each piece of those files and of the open one.
+    piece_sources: VecDeque<ReplicaId>,
     cut_finder: ConsistentCutFinder,
     /// Each group's log index in the latest cluster-wide consistent snapshot that this backup process took.
     log_indexes: VecMap<GroupId, Index>,
@@ -41,8 +50,8 @@ impl Backup {
     pub fn create(host: &mut dyn BackupIo, identity: BackupIds) -> Result<Self, BackupError> {
         let mut backup = Self::resume(Verifier::from_backup_ids(identity));
         backup.expects_single_copy = host.wants_single_cut();
-        backup.store_file(host)?;
-        host.sync()?;
+        backup.seal_file(host)?;
+        backup.sync(host)?;
         Ok(backup)
     }
 
@@ -51,7 +60,15 @@ impl Backup {
         let id = chain.backup_ids().backup_id;
         let writer = BackupWriter::new(chain);
         let cut_finder = ConsistentCutFinder::new(id);
-        Self { id, writer, cut_finder, log_indexes: VecMap::new(), expects_single_copy: false }
+        Self {
+            id,
+            writer,
+            unverified_files: VecDeque::new(),
+            piece_sources: VecDeque::new(),
+            cut_finder,
+            log_indexes: VecMap::new(),
+            expects_single_copy: false,
+        }
     }
 
     /// Adds a restore point: finds a consistent state of the cluster, and stores the changes up to it.
@@ -67,7 +84,7 @@ impl Backup {
         let copied = self.copy_slots(host, &moment);
         // Sync even after a transient failure, so that the copied data survives if the caller gives up.
         if !matches!(copied, Err(BackupError::Fatal(_))) {
-            host.sync()?;
+            self.sync(host)?;
         }
         copied?;
         if self.writer.verifier().is_restoring()
@@ -82,8 +99,8 @@ impl Backup {
             Slot::all().zip(&moment.source_replica_by_slot).map(|(slot, holder)| (slot, holder.1));
         let cut = self.writer.push_restore_point(moment.time, dates.collect());
         let cut = cut.map_err(|damage| BackupError::Fatal(damage.to_string()))?;
-        self.store_file(host)?;
-        host.sync()?;
+        self.seal_file(host)?;
+        self.sync(host)?;
         self.cut_finder.release_older_snapshots(host, 1);
         Ok(cut)
     }
@@ -123,7 +140,9 @@ impl Backup {
         let mut slots_left: usize = tasks.values().map(|task| task.remaining_slots.len()).sum();
         let (mut rotation, mut renewed) = (SourceQueue::default(), cut.time);
         tasks.keys().for_each(|&source| rotation.push_back(source));
-        while let Some(shares) = rotation.take_next(host.exchange_bytes_max()) {
+        while let Some(shares) =
+            rotation.take_next(host.exchange_bytes_max(), host.node_bytes_max())
+        {
             let sources: Vec<_> = shares.keys().copied().collect();
             let responses = request_replicas(host, &sources, |source| {
                 let (CopyTask { remaining_slots: slots, next_piece_number }, index) =
@@ -159,6 +178,7 @@ impl Backup {
             let busiest_node_bytes = paced.values().copied().max().unwrap_or(0);
             let full_copy_bytes = paced.values().sum();
             host.progress(Progress { slots_left, full_copy_bytes, busiest_node_bytes })?;
+            self.store_verified_files(host, UNVERIFIED_FILES_MAX)?;
             self.renew_snapshot_pins(host, &mut renewed);
         }
         Ok(())
@@ -191,10 +211,11 @@ impl Backup {
         for bytes in fetched.pieces {
             let piece =
                 self.writer.push_piece(bytes).map_err(|it| corruption_error(source, &it))?;
-            task.next_piece_number = if piece.is_last_in_round { 0 } else { piece.sequence + 1 };
+            self.piece_sources.push_back(source);
+            task.next_piece_number = if piece.ends_round { 0 } else { piece.sequence + 1 };
             whole_bytes += if piece.hash_before == 0 { bytes.len() } else { 0 };
             if self.writer.buffered_bytes() >= FILE_TARGET_BYTES {
-                self.store_file(host)?;
+                self.seal_file(host)?;
             }
         }
         task.remaining_slots.drain(..task.remaining_slots.len().min(fetched.slots_done.into()));
@@ -209,9 +230,35 @@ impl Backup {
         }
     }
 
-    fn store_file(&mut self, host: &mut dyn BackupIo) -> Result<(), BackupError> {
+    fn seal_file(&mut self, host: &mut dyn BackupIo) -> Result<(), BackupError> {
         let (number, bytes) = self.writer.seal();
-        host.store(number, bytes)
+        self.unverified_files.push_back((number, host.summarize(bytes)?));
+        self.store_verified_files(host, UNVERIFIED_FILES_MAX)
+    }
+
+    /// Waits until all sealed files are verified and durable.
+    fn sync(&mut self, host: &mut dyn BackupIo) -> Result<(), BackupError> {
+        self.store_verified_files(host, 0)?;
+        host.sync()
+    }
+
+    /// Verifies and stores the oldest sealed files that are hashed, and waits for more while over `left` remain.
+    fn store_verified_files(
+        &mut self,
+        host: &mut dyn BackupIo,
+        left: usize,
+    ) -> Result<(), BackupError> {
+        let files = &mut self.unverified_files;
+        while let is_behind = files.len() > left
+            && let Some((number, summary)) = files.pop_front_if(|it| is_behind || it.1.is_ready())
+        {
+            let (file, sources) = (summary.wait(), &mut self.piece_sources);
+            let verified = self.writer.verify_sealed(&file);
+            verified.map_err(|(at, damage)| corruption_error(sources[at], &damage))?;
+            sources.drain(..file.piece_count());
+            host.store(number, file.into_bytes())?;
+        }
+        Ok(())
     }
 }
 

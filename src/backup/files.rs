@@ -5,7 +5,7 @@ use std::ops::Range;
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, SLOT_COUNT, Slot, WallTime};
 use sunstar_kv::{SlotPieceError, SlotPieceSummary};
-use sunstar_store::transfer::SlotPiece;
+use sunstar_store::transfer::{SlotPiece, SlotPieceHeader};
 use sunstar_wire::WireError;
 use sunstar_wire::backup::{FieldReader, SlotClockOffsets, push_blob};
 
@@ -122,6 +122,14 @@ impl SummarizedFile {
     pub fn new(bytes: Vec<u8>) -> Self {
         Self { summaries: pieces_of(&bytes).map(SlotPieceSummary::parse).collect(), bytes }
     }
+
+    pub(crate) const fn piece_count(&self) -> usize {
+        self.summaries.len()
+    }
+
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
+        self.bytes
+    }
 }
 
 /// Why a backup file is rejected.
@@ -193,9 +201,10 @@ pub struct Verifier {
     file_count: u64,
     /// The checksum of the last file.
     last_file_checksum: u32,
-    /// A summary of the latest data piece of each slot. Only its `written_entries_hash` is cumulative: it covers all
-    /// pieces since the backup last began to copy the slot.
-    slot_summaries: Vec<Option<SlotPieceSummary>>,
+    /// The header of each slot's latest piece.
+    slot_headers: Vec<Option<SlotPieceHeader>>,
+    /// For each slot, the sum of the hashes of the entries since the backup last began to copy it.
+    entry_hash_sums: Vec<u64>,
     /// The number and time of the last restore point.
     last_restore_point: (u64, WallTime),
     marker_tracker: RestoreMarkerTracker,
@@ -209,12 +218,12 @@ impl Default for Verifier {
 
 impl Verifier {
     pub(crate) fn from_backup_ids(backup_ids: BackupIds) -> Self {
-        let slot_summaries = vec![None; SLOT_COUNT.into()];
         Self {
             backup_ids,
             file_count: 0,
             last_file_checksum: 0,
-            slot_summaries,
+            slot_headers: vec![None; SLOT_COUNT.into()],
+            entry_hash_sums: vec![0; SLOT_COUNT.into()],
             last_restore_point: (0, WallTime(0)),
             marker_tracker: RestoreMarkerTracker::default(),
         }
@@ -255,7 +264,8 @@ impl Verifier {
             match (fields.u8()?, fields.blob()?) {
                 (KIND_PIECE, piece) => {
                     let summary = summaries.next().ok_or(FileError::BadRecord)??;
-                    part.pieces.push((self.add_piece(summary, piece)?.slot, piece));
+                    part.pieces.push((self.add_piece(piece)?.slot, piece));
+                    self.add_entries(summary)?;
                 }
                 (KIND_SETTINGS, roster) => part.settings = Some(roster),
                 (KIND_RESTORE_POINT, cut) if fields.0.is_empty() => {
@@ -277,9 +287,8 @@ impl Verifier {
 
     /// Returns the content hash of `slot` after the pieces seen so far.
     pub(crate) fn content_hash(&self, slot: Slot) -> u64 {
-        self.slot_summaries[slot.position()].map_or(0, |it| {
-            if it.is_last_in_round { it.hash_after } else { PARTLY_COPIED_SLOT_HASH }
-        })
+        self.slot_headers[slot.position()]
+            .map_or(0, |it| if it.ends_round { it.hash_after } else { PARTLY_COPIED_SLOT_HASH })
     }
 
     fn total_hash(&self) -> u64 {
@@ -313,38 +322,42 @@ impl Verifier {
         out
     }
 
-    /// Verifies and records a slot's next piece. Changes nothing on failure.
-    fn add_piece(
-        &mut self,
-        mut piece: SlotPieceSummary,
-        bytes: &[u8],
-    ) -> Result<SlotPieceSummary, FileError> {
-        let SlotPieceSummary { slot, sequence, hash_before, hash_after, .. } = piece;
-        let follows = match self.slot_summaries[slot.position()] {
+    /// Records a slot's next piece, if its header follows that of the last one. Changes nothing on failure.
+    fn add_piece(&mut self, bytes: &[u8]) -> Result<SlotPieceHeader, FileError> {
+        let header = SlotPiece::reread(bytes)?.header;
+        let SlotPieceHeader { slot, sequence, hash_before, hash_after, .. } = header;
+        let follows = match self.slot_headers[slot.position()] {
             _ if sequence == 0 => hash_before == 0 || hash_before == self.content_hash(slot),
             Some(last) => {
-                piece.written_entries_hash =
-                    piece.written_entries_hash.wrapping_add(last.written_entries_hash);
-                !last.is_last_in_round
+                !last.ends_round
                     && (last.sequence + 1, last.hash_before, last.hash_after)
                         == (sequence, hash_before, hash_after)
             }
             None => false,
         };
-        // Check the slot's hash only after a full copy. A copy of just the changes lacks the keys needed to compute it.
-        let ends_full_copy = piece.is_last_in_round && hash_before == 0;
-        if !follows || ends_full_copy && piece.written_entries_hash != hash_after {
+        if !follows {
             return Err(FileError::InconsistentSlot(slot));
         }
         self.marker_tracker.apply_piece(slot, bytes)?;
-        self.slot_summaries[slot.position()] = Some(piece);
-        Ok(piece)
+        self.slot_headers[slot.position()] = Some(header);
+        Ok(header)
+    }
+
+    /// Verifies the entries of a piece. The pieces must come in the order in which `add_piece` has taken them.
+    fn add_entries(&mut self, piece: SlotPieceSummary) -> Result<(), FileError> {
+        let sum = &mut self.entry_hash_sums[piece.slot.position()];
+        *sum = if piece.sequence == 0 { 0 } else { *sum }.wrapping_add(piece.written_entries_hash);
+        // Check the slot's hash only after a full copy. A copy of just the changes lacks the keys needed to compute it.
+        if piece.is_last_in_round && piece.hash_before == 0 && *sum != piece.hash_after {
+            return Err(FileError::InconsistentSlot(piece.slot));
+        }
+        Ok(())
     }
 
     /// Verifies and records a restore point. Changes nothing on failure.
     fn add_restore_point(&mut self, cut: &RestorePoint) -> Result<(), FileError> {
         let (number, time) = self.last_restore_point;
-        let is_whole = self.slot_summaries.iter().flatten().all(|piece| piece.is_last_in_round);
+        let is_whole = self.slot_headers.iter().flatten().all(|piece| piece.ends_round);
         if !is_whole
             || cut.number != number + 1
             || cut.time <= time
@@ -392,8 +405,9 @@ impl BackupWriter {
         self.buffer.len()
     }
 
-    pub(crate) fn push_piece(&mut self, bytes: &[u8]) -> Result<SlotPieceSummary, FileError> {
-        let piece = self.verifier.add_piece(SlotPieceSummary::parse(bytes)?, bytes)?;
+    /// Appends a piece after a look at its header. Its entries are left to [`Self::verify_sealed`].
+    pub(crate) fn push_piece(&mut self, bytes: &[u8]) -> Result<SlotPieceHeader, FileError> {
+        let piece = self.verifier.add_piece(bytes)?;
         // A file that grows beyond a few changes will most likely fill up.
         if self.buffer.len() > FILE_TARGET_BYTES / 64 {
             self.buffer
@@ -424,6 +438,16 @@ impl BackupWriter {
         self.buffer.push(KIND_RESTORE_POINT);
         push_blob(&mut self.buffer, &cut.encode());
         Ok(cut)
+    }
+
+    /// Verifies the entries of the oldest sealed file that has not been verified. An error has the number of its piece.
+    pub(crate) fn verify_sealed(
+        &mut self,
+        file: &SummarizedFile,
+    ) -> Result<(), (usize, FileError)> {
+        let mut verify = |summary: Result<_, SlotPieceError>| self.verifier.add_entries(summary?);
+        let mut summaries = file.summaries.iter().copied().enumerate();
+        summaries.try_for_each(|(at, summary)| verify(summary).map_err(|error| (at, error)))
     }
 
     /// Finishes the current file and starts the next. Returns the finished file's number and bytes.

@@ -7,10 +7,31 @@ use sunstar_wire::backup::{BackupRequest, BackupStep};
 use sunstar_wire::client::{Outcome, ReplyView, RequestBuilder};
 use sunstar_wire::map::ClusterView;
 
+use crate::files::SummarizedFile;
+
 const PERMISSION_ERROR: &str = "the user lacks a right: a backup takes `+@admin +get %R~*`";
 
 /// The most bytes requested from one node per round trip. A core serves no client while it encodes its share.
 pub const FETCH_BYTES_MAX: usize = 512 << 10;
+
+/// The work that [`BackupIo::summarize`] has begun.
+pub trait PendingSummary {
+    /// Whether [`Self::wait`] would return at once.
+    fn is_ready(&self) -> bool;
+
+    /// Returns the result.
+    fn wait(self: Box<Self>) -> SummarizedFile;
+}
+
+impl PendingSummary for SummarizedFile {
+    fn is_ready(&self) -> bool {
+        true
+    }
+
+    fn wait(self: Box<Self>) -> Self {
+        *self
+    }
+}
 
 /// Does the I/O of a backup.
 pub trait BackupIo {
@@ -31,6 +52,11 @@ pub trait BackupIo {
         FETCH_BYTES_MAX
     }
 
+    /// Returns the most bytes to request from one node in one `exchange`, up to [`FETCH_BYTES_MAX`].
+    fn node_bytes_max(&self) -> usize {
+        FETCH_BYTES_MAX
+    }
+
     /// Resends `requests` several times a second, even during other requests, until `limit` has passed or this is
     /// called again. Responses are ignored. The backup uses this to keep writes paused. The default does nothing, so a
     /// slow command can outlast the pause and prevent a consistent backup.
@@ -46,6 +72,14 @@ pub trait BackupIo {
     /// Returns the error to report if the cluster has an unfinished restore, or `None` to back it up anyway.
     fn refusal_amid_restore(&self) -> Option<BackupError> {
         None
+    }
+
+    /// Begins to check and hash a file, which is most of a backup's work besides compressing it. The default does so at once.
+    ///
+    /// # Errors
+    /// [`BackupError::Fatal`] if it cannot begin.
+    fn summarize(&mut self, bytes: Vec<u8>) -> Result<Box<dyn PendingSummary>, BackupError> {
+        Ok(Box::new(SummarizedFile::new(bytes)))
     }
 
     /// Stores a new backup file, possibly asynchronously.

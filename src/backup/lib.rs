@@ -34,7 +34,9 @@ pub use files::{
     BackupFile, BackupIds, FILE_BYTES_MAX, FileError, RestorePoint, SummarizedFile, Verifier,
     file_name, parse_file_number,
 };
-pub use io::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, ReplicaId, Request, Response};
+pub use io::{
+    BackupError, BackupIo, FETCH_BYTES_MAX, PendingSummary, Progress, ReplicaId, Request, Response,
+};
 pub use keys::{BackupKey, KeyFileError, KeyId};
 pub use load_queue::{LOAD_PIECE_BYTES, Load, LoadQueue, SentLoad, loads_of};
 pub use sunstar_kv::RESTORE_MARKER;

@@ -16,7 +16,7 @@ impl RestoreMarkerTracker {
         !self.marked_databases.is_empty()
     }
 
-    /// Scans the next piece of `slot`, which is valid, for changes to the key that marks an unfinished restore.
+    /// Scans the next piece of `slot` for changes to the key that marks an unfinished restore.
     pub(crate) fn apply_piece(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), SlotPieceError> {
         if slot != Slot::of_key(RESTORE_MARKER) {
             return Ok(());

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use sunstar_base::NodeId;
 use sunstar_base::collections::VecMap;
 
-use crate::io::{FETCH_BYTES_MAX, ReplicaId};
+use crate::io::ReplicaId;
 
 /// The most groups of one node that are fetched from at once.
 const GROUPS_PER_NODE_MAX: usize = 4;
@@ -30,9 +30,13 @@ impl SourceQueue {
     }
 
     /// Dequeues the replicas that the backup reads next, and divides `bytes_max` among them. `None` if none is left.
-    pub(crate) fn take_next(&mut self, bytes_max: usize) -> Option<VecMap<ReplicaId, u32>> {
+    pub(crate) fn take_next(
+        &mut self,
+        bytes_max: usize,
+        node_bytes_max: usize,
+    ) -> Option<VecMap<ReplicaId, u32>> {
         self.0.retain(|_, queue| !queue.is_empty());
-        let node_bytes = bytes_max.checked_div(self.0.len())?.min(FETCH_BYTES_MAX);
+        let node_bytes = bytes_max.checked_div(self.0.len())?.min(node_bytes_max);
         let shares = self.0.values_mut().flat_map(|queue| {
             let count = queue.len().min(GROUPS_PER_NODE_MAX);
             let bytes = u32::try_from(node_bytes / count).expect("at most a small constant");
@@ -58,12 +62,12 @@ mod tests {
             }
             for _ in 0..32 / GROUPS_PER_NODE_MAX {
                 let mut requested = [0; 30];
-                for (source, bytes) in rotation.take_next(bytes_max).unwrap() {
+                for (source, bytes) in rotation.take_next(bytes_max, 512 << 10).unwrap() {
                     requested[usize::try_from(source.node.0).unwrap()] += bytes;
                 }
                 assert_eq!(requested, [node_bytes; 30]);
             }
-            assert!(rotation.take_next(bytes_max).is_none());
+            assert!(rotation.take_next(bytes_max, 512 << 10).is_none());
         }
     }
 }

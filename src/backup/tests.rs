@@ -10,7 +10,7 @@ use sunstar_wire::backup::{PinnedSnapshotInfo, SlotClockOffsets};
 
 use crate::cut::locate_slots;
 use crate::files::BackupWriter;
-use crate::{BackupFile, BackupIds, FileError, ReplicaId, Verifier};
+use crate::{BackupFile, BackupIds, FileError, ReplicaId, SummarizedFile, Verifier};
 
 fn slot_of_test_key() -> Slot {
     Slot::of_key(b"a")
@@ -120,7 +120,10 @@ fn inconsistent_pieces_are_not_written() {
     assert_eq!(writer.push_piece(&changes[0]), unfit, "changes to content that is not there");
     let mut altered = full_and_incremental_pieces(1_000)[0].remove(0);
     *altered.last_mut().unwrap() ^= 1;
-    assert_eq!(writer.push_piece(&altered), unfit, "a value that changed in a node's memory");
+    writer.push_piece(&altered).unwrap();
+    let sealed = SummarizedFile::new(writer.seal().1);
+    let damage = unfit.clone().unwrap_err();
+    assert_eq!(writer.verify_sealed(&sealed), Err((0, damage)), "it changed in a node's memory");
     writer.push_piece(&whole[0]).unwrap();
     assert_eq!(writer.push_piece(&whole[2]), unfit, "a gap");
     let too_early = writer.push_restore_point(WallTime(1), SlotClockOffsets::default());

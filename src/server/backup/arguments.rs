@@ -44,7 +44,8 @@ pub fn add_backup_args(command: Command) -> Command {
 }
 
 pub(super) fn rate_and_timeout_args() -> [Arg; 2] {
-    let help = "Bytes per second for copying whole slots, or 0 for no limit; default: 32MiB from each node";
+    let help = "Bytes per second for copying whole slots, or 0 for no limit; default: a fifth of each node's time, \
+                and at least 32MiB from each";
     let rate = value_flag("max-rate", "SIZE", help).value_parser(byte_size::parse);
     [rate, timeout_argument().help("Give up after this long without progress")]
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use clap::ArgMatches;
@@ -10,8 +11,8 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use sunstar_admin::UsersAndSettings;
 use sunstar_backup::{
-    Backup, BackupError, BackupIds, BackupIo, Keyring, Progress, ReplicaId, Request, Response,
-    RestorePoint,
+    Backup, BackupError, BackupIds, BackupIo, Keyring, PendingSummary, Progress, ReplicaId,
+    Request, Response, RestorePoint, SummarizedFile,
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
@@ -149,6 +150,8 @@ struct BackupRun<S> {
     copied_bytes: u64,
     slots_to_copy: u64,
     last_progress_at: Instant,
+    /// How long the nodes took to answer the latest requests.
+    exchange_time: Duration,
     progress: ProgressPrinter,
     /// Set by `SIGINT` or `SIGTERM`.
     is_stop_requested: Arc<AtomicBool>,
@@ -214,6 +217,7 @@ impl<S: BackupFileSink> BackupRun<S> {
             copied_bytes: 0,
             slots_to_copy: 0,
             last_progress_at: now(),
+            exchange_time: Duration::ZERO,
             progress: ProgressPrinter::new(),
             is_stop_requested: Arc::default(),
         }
@@ -277,11 +281,18 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
     }
 
     fn exchange(&mut self, requests: &[(ReplicaId, Request)]) -> Vec<Result<Response, String>> {
-        self.link_pool.request_all(requests)
+        let started_at = now();
+        let responses = self.link_pool.request_all(requests);
+        self.exchange_time = started_at.elapsed();
+        responses
     }
 
     fn exchange_bytes_max(&self) -> usize {
         self.rate_limit.bytes_per_fetch_max()
+    }
+
+    fn node_bytes_max(&self) -> usize {
+        self.rate_limit.node_bytes_per_fetch_max(self.exchange_time)
     }
 
     fn repeat(&mut self, requests: &[(ReplicaId, Request)], limit: Micros) {
@@ -296,6 +307,13 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
         let kind = if self.is_continuous { BackupError::Transient } else { BackupError::Fatal };
         let text = if S::IS_EXPORT { EXPORT_AMID_RESTORE_ERROR } else { RESTORING_ERROR };
         Some(kind(text.to_owned()))
+    }
+
+    fn summarize(&mut self, bytes: Vec<u8>) -> Result<Box<dyn PendingSummary>, BackupError> {
+        let builder = thread::Builder::new().name("backup-hash".to_owned());
+        let spawned = builder.spawn(|| SummarizedFile::new(bytes));
+        let failure = |error| BackupError::Fatal(format!("cannot start a thread: {error}"));
+        Ok(Box::new(HashingThread(spawned.map_err(failure)?)))
     }
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
@@ -316,7 +334,8 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
-        sleep_until(self.last_progress_at + self.rate_limit.min_transfer_time(progress));
+        let transfer_time = self.rate_limit.min_transfer_time(progress, self.exchange_time);
+        sleep_until(self.last_progress_at + transfer_time);
         self.last_progress_at = now();
         // Slots that the backup already has take no time, and so count for nothing in the estimate.
         let (left, copied) = (progress.slots_left as u64, self.copied_bytes);
@@ -326,5 +345,17 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
             format!("copying: {done} of {SLOT_COUNT} slots, {size}, {}", pace.of_bytes(copied))
         });
         self.check_signals()
+    }
+}
+
+struct HashingThread(JoinHandle<SummarizedFile>);
+
+impl PendingSummary for HashingThread {
+    fn is_ready(&self) -> bool {
+        self.0.is_finished()
+    }
+
+    fn wait(self: Box<Self>) -> SummarizedFile {
+        self.0.join().expect("hashing does not panic")
     }
 }

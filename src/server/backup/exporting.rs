@@ -6,6 +6,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::thread;
 use std::time::Duration;
 
 use clap::{ArgMatches, Command, value_parser};
@@ -15,15 +16,14 @@ use sunstar_backup::RestorePoint;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{bool_flag, required_arg, value_flag};
 use sunstar_placement::BackupFilter;
-use sunstar_rdb::Writer;
 use sunstar_remote::master::{MasterClient, admin_command};
 use tempfile::{Builder, NamedTempFile};
 
 use super::arguments;
 use super::link_pool::LinkPool;
-use super::passes::KeyTotals;
-use super::progress::{ProgressPrinter, format_time, log};
+use super::progress::format_time;
 use super::rate_limit::RateLimit;
+use super::rdb_output::{RdbDialect, RdbOutput};
 use super::selection::{self, SelectedBackup};
 use super::spool::{SpoolFile, check_room};
 use super::spooler::spool_from_cluster;
@@ -32,12 +32,16 @@ use super::summary::{Summary, print_result};
 /// How long the RDB export that answers a client's `SYNC` may go without progress before it fails.
 const SYNC_EXPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Compatibility options that determine which servers can load the RDB file.
-#[derive(Clone, Copy)]
-struct RdbDialect {
-    includes_functions: bool,
-    is_for_redis_8_8: bool,
-    is_for_valkey: bool,
+/// The most threads that encode an export.
+const ENCODERS_MAX: usize = 8;
+
+/// What is exported.
+struct Snapshot {
+    spool: SpoolFile,
+    point: RestorePoint,
+    origin: Option<SelectedBackup>,
+    /// How many threads may read slots. A backup's may have to be rebuilt in memory.
+    readers_max: usize,
 }
 
 /// The command line of `sunstar export`.
@@ -87,8 +91,10 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
         is_for_redis_8_8: matches.get_flag("for-redis-8.8"),
         is_for_valkey: matches.get_flag("for-valkey"),
     };
-    let (spool, point, origin) = spool_snapshot(matches)?;
-    let totals = write_rdb(spool, &point, &file, 0, dialect, unwritable)?;
+    let Snapshot { spool, point, origin, readers_max } = spool_snapshot(matches)?;
+    let encoder_count = readers_max.min(ENCODERS_MAX);
+    let output = RdbOutput { file: &file, dialect, reserved_bytes: 0, encoder_count };
+    let totals = output.write(spool, &point, unwritable)?;
     link_anonymous_file(&file, path, &directory).map_err(unwritable)?;
     let text = format!("{name} holds the cluster as of {}: {totals}", format_time(point.time));
     let summary = Summary { text, json: totals.to_json(&point) };
@@ -112,66 +118,31 @@ pub fn export_rdb_for_sync_command(
         check_room(&file, space.reserved_bytes, spool.length())?;
         let dialect =
             RdbDialect { includes_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
-        write_rdb(spool, &point, &file, space.reserved_bytes, dialect, tmpdir_error).map(|_| file)
+        // The node's CPUs and memory are for its clients.
+        let (reserved_bytes, encoder_count) = (space.reserved_bytes, 1);
+        let output = RdbOutput { file: &file, dialect, reserved_bytes, encoder_count };
+        output.write(spool, &point, tmpdir_error)?;
+        Ok::<_, Failure>(file)
     };
     make().map_err(|failure| failure.text)
 }
 
-fn write_rdb(
-    mut spool: SpoolFile,
-    point: &RestorePoint,
-    file: &File,
-    reserved_bytes: u64,
-    RdbDialect { includes_functions, is_for_redis_8_8, is_for_valkey }: RdbDialect,
-    unwritable: impl Fn(io::Error) -> Failure,
-) -> Result<KeyTotals, Failure> {
-    let (mut writer, mut needs_warning) = (None, !is_for_redis_8_8);
-    let (mut totals, mut ticker) = (KeyTotals::default(), ProgressPrinter::new());
-    let mut warn = |key: &[u8]| {
-        if std::mem::take(&mut needs_warning) {
-            log(&format!(
-                "warning: Redis 8.8 cannot load this file, because of the stream \"{}\": for that version, add --for-redis-8.8",
-                key.escape_ascii()
-            ));
-        }
-    };
-    spool.stream_slots(|slot, round| {
-        check_room(file, reserved_bytes, 0)?;
-        // Create the writer only at the first slot, whose function libraries determine the RDB header's version.
-        let writer = writer.get_or_insert_with(|| {
-            let libraries =
-                round.internal_records().libraries().into_iter().filter(|_| includes_functions);
-            Writer::with_libraries(file, libraries)
-                .for_redis_8_8(is_for_redis_8_8)
-                .for_valkey(is_for_valkey)
-        });
-        round
-            .write_rdb(writer, point.wall_clock_offsets.get(slot), &mut warn)
-            .map_err(&unwritable)?;
-        totals.add(&KeyTotals::of(round));
-        ticker.print_slots("exporting", slot.number() + 1, totals.key_count);
-        Ok(())
-    })?;
-    writer.unwrap_or_else(|| Writer::new(file)).finish_file().map_err(&unwritable)?;
-    Ok(totals)
-}
-
 /// Copies a consistent snapshot to a temporary file, from the `--backup` location or else the running cluster.
-fn spool_snapshot(
-    matches: &ArgMatches,
-) -> Result<(SpoolFile, RestorePoint, Option<SelectedBackup>), Failure> {
+fn spool_snapshot(matches: &ArgMatches) -> Result<Snapshot, Failure> {
     let Some(location) = matches.get_one::<String>("backup") else {
         let (rate, timeout) =
             (arguments::rate_limit(matches), arguments::timeout_from_args(matches));
         let links = LinkPool::new(&MasterClient::from_args(matches))?;
         let (spool, point) = spool_from_cluster(links, SpoolFile::new()?, rate, timeout)?;
-        return Ok((spool, point, None));
+        let readers_max = thread::available_parallelism().map_or(1, usize::from);
+        return Ok(Snapshot { spool, point, origin: None, readers_max });
     };
     let store = arguments::open_store_with_keys(matches, location)?;
-    // The RDB file is written in slot order, so the temporary file must hold all of the backup's slots at once.
+    // The RDB file is written in one pass, so the temporary file must hold all of the backup's slots at once.
     let (backup, origin) =
         selection::select_backup(matches, &store, BackupFilter::default(), Some(u64::MAX))?;
-    Ok((backup.scratch.into_spool(), backup.restore_point, Some(origin)))
+    let (readers_max, point) = (backup.scratch.reader_count(), backup.restore_point);
+    Ok(Snapshot { spool: backup.scratch.into_spool(), point, origin: Some(origin), readers_max })
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]

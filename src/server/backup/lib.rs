@@ -23,6 +23,7 @@ mod loads;
 mod passes;
 mod progress;
 mod rate_limit;
+mod rdb_output;
 mod reading;
 mod redaction;
 mod reporter;

@@ -14,7 +14,7 @@ use sunstar_base::{SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::{CommitDecisions, SlotContent, StreamingSlotExport, incremental_base_hash};
 
-const BUCKET_COUNT: usize = 256;
+pub(super) const BUCKET_COUNT: usize = 256;
 pub(super) const SLOTS_PER_BUCKET: usize = SLOT_COUNT as usize / BUCKET_COUNT;
 
 /// The write buffer size of each bucket (range of slots). A larger piece is written to the file on its own.
@@ -150,20 +150,11 @@ impl SpoolFile {
             .for_each(|bucket| bucket.restore_point_piece_count = bucket.piece_count);
     }
 
-    /// Calls `visit` for each slot in order, streaming its keys as of the backup's last restore point.
-    pub(super) fn stream_slots(
-        &mut self,
-        mut visit: impl FnMut(Slot, &StreamingSlotExport<'_>) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        self.flush()?;
-        self.stream_buckets(0..BUCKET_COUNT, &SlotSet::full(), &mut |it| visit(it.slot(), it))
-    }
-
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         (0..BUCKET_COUNT).try_for_each(|bucket| self.flush_bucket(bucket))
     }
 
-    /// Calls `visit` for the `slots` in `buckets`, after a `flush`.
+    /// Calls `visit` for the `slots` in `buckets`, with their keys as of the backup's last restore point. `flush` comes first.
     pub(super) fn stream_buckets(
         &self,
         mut buckets: impl Iterator<Item = usize>,

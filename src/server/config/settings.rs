@@ -443,7 +443,7 @@ pub static SETTINGS: &[Setting] = &[
         .field(&SettingField(Optional(BYTE_SIZE), |it| &mut it.node.backup_rate))
         .help(
             "Bytes per second at which this node copies the cluster for a scheduled backup, or 0 \
-             for no limit. Default: 32MiB from each node that sends keys",
+             for no limit. Default: a fifth of each node's time, and at least 32MiB from each",
         ),
     setting("storage.backup_key_file", "backup-key-file", "FILE")
         .field(&SettingField(Optional(PATH), |it| &mut it.node.backup_key_file))

@@ -16,6 +16,11 @@ fn slot() -> Slot {
     Slot::of_key(b"a")
 }
 
+fn stream_slots(spool: &mut SpoolFile, visit: SlotVisitor<'_>) -> Result<(), Failure> {
+    spool.flush()?;
+    spool.stream_buckets(0..BUCKET_COUNT, &SlotSet::full(), visit)
+}
+
 /// Executes a command, in which `*N` stands for N bytes.
 fn run_command(machine: &mut Machine, line: &str) {
     let word = |word: &str| match word.strip_prefix('*').and_then(|it| it.parse().ok()) {
@@ -114,7 +119,7 @@ fn assert_matches_rebuild(spool: &mut SpoolFile) -> SlotContent {
         }
     }
     let (mut totals, mut disputed) = (Vec::new(), Vec::new());
-    let visited = spool.stream_slots(|_, round| {
+    let visited = stream_slots(spool, &mut |round| {
         totals.extend(
             (round.restorable_digest() != 0)
                 .then(|| (round.key_count(), round.restorable_digest())),
@@ -280,6 +285,6 @@ fn a_changed_byte_in_the_temporary_file_is_noticed() {
     push_snapshot(&mut spool, &populated_machine().backup_view(), None, PIECE_BYTES);
     spool.mark_restore_point();
     spool.file.write_all_at(&[255], spool.length / 2).unwrap();
-    let failure = spool.stream_slots(|_, _| Ok(())).unwrap_err();
+    let failure = stream_slots(&mut spool, &mut |_| Ok(())).unwrap_err();
     assert!(failure.text.contains("has changed"), "{}", failure.text);
 }
