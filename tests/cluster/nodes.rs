@@ -44,7 +44,7 @@ fn a_node_does_not_join_a_cluster_whose_version_it_does_not_serve() {
     let mut config = cluster.config_to_join(2);
     config.join_through(seed.local_addr().unwrap());
     // The seed passes every request on to the node, but shows an older version in its status.
-    std::thread::spawn(move || {
+    let pass_on = move || {
         for mut caller in seed.incoming().flatten() {
             let mut request = [0; 4_096];
             let length = caller.read(&mut request).unwrap();
@@ -57,7 +57,8 @@ fn a_node_does_not_join_a_cluster_whose_version_it_does_not_serve() {
                 _ = std::io::copy(&mut node, &mut caller);
             }
         }
-    });
+    };
+    std::thread::Builder::new().spawn(pass_on).unwrap();
     let joiner = cluster.add(config);
     joiner.start();
     joiner.await_log("the cluster is at version 8");

@@ -44,6 +44,14 @@ groups:
         annotations:
           summary: "A node connects with another data directory than it had"
           description: "Mount its disk, or replace the node if the data is lost. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarNodeTooOld
+        expr: sunstar_health_problems{rule="node_too_old"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Another node knows no version that is served"
+          description: "Start all nodes with this release, without `--cluster-version-max`. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarNodeDown
         expr: sunstar_health_problems{rule="node_down"} > 0
         for: 1m
