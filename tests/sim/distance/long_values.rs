@@ -197,10 +197,9 @@ fn a_repeated_long_read_is_not_newer_than_the_read_behind_it() {
             bench.set_round_trip(node, NodeId(3), ROUND_TRIP);
         }
         let client = warm_client(&mut bench, NodeId(3));
-        // `OBJECT` keeps the reads off the fast path, which fetches no long reply.
-        let get_large = ["GET", &large];
-        let rest: [&[&str]; 3] =
-            [&["OBJECT", "ENCODING", &short], &["GET", &long], &["GET", &short]];
+        // `SORT_RO` keeps the reads off the fast path, which fetches no long reply.
+        let (get_large, absent) = (["GET", &large], format!("{long}absent"));
+        let rest: [&[&str]; 3] = [&["SORT_RO", &absent], &["GET", &long], &["GET", &short]];
         bench.send(client, &[&vec![&get_large[..]; large_count][..], &rest].concat());
         for _ in 0..=large_count {
             bench.await_reply(client);
