@@ -3,6 +3,7 @@
 use std::iter;
 
 use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::collections::Set;
 use sunstar_base::decimal::Decimal;
 use sunstar_base::float;
 use sunstar_rdb::{Collection, Type, payload};
@@ -30,6 +31,16 @@ pub(super) fn to_commands<'a>(
     Box::new(
         iter::once(call_of([b"DEL", key])).chain(insert_commands(key, value)).chain(set_expiry),
     )
+}
+
+/// Whether `value` would be sent as a `RESTORE`, which the target would refuse because a field or member is repeated.
+pub(super) fn repeats_a_name(value: &Collection) -> bool {
+    let has_names = matches!(value.kind(), Type::Set | Type::Hash | Type::SortedSet);
+    if !has_names || value.memory_bytes() > COMMAND_SPLIT_BYTES {
+        return false;
+    }
+    let mut names = Set::with_capacity_and_hasher(value.elements().len(), <_>::default());
+    !value.elements().all(|[name, _]| names.insert(name))
 }
 
 pub(super) fn restore_command(key: &[u8], payload: &[u8], expiry_ms: Option<i64>) -> Vec<u8> {

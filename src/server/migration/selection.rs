@@ -4,8 +4,9 @@ use sunstar_base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Collection, Item, Record, Value};
 
+use super::collections::repeats_a_name;
 use super::options::DatabaseFilter;
-use super::skipped::{SkipReason, SkippedItem};
+use super::skipped::{SkipReason, SkippedItem, quote_key};
 use super::target::{KeyContent, KeyWrite};
 
 /// The decision on one item of the source: write a key, load a library, or skip the item.
@@ -24,6 +25,12 @@ impl DatabaseFilter {
             }
             Item::Key(Record { key: Some(key), database, value, expiry_ms }) => {
                 if let Some(database) = self.find(database) {
+                    if matches!(&value, Value::Collection(it) if repeats_a_name(it)) {
+                        return Err(Failure::general(format!(
+                            "the snapshot is damaged: {} has a field or member twice; save it again",
+                            quote_key(&key)
+                        )));
+                    }
                     let write = action_for_key(database, key, value, expiry_ms);
                     return Ok(write.map_or_else(ImportAction::Skip, ImportAction::Write));
                 }
@@ -74,4 +81,28 @@ pub(super) fn action_for_key(
 /// Returns why a key with this name cannot be stored, or `None` if it can.
 pub(super) fn key_skip_reason(key: &[u8]) -> Option<SkipReason> {
     (key.len() > LONG_KEY_MAX).then_some(SkipReason::KeyTooLong)
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_rdb::Type;
+
+    use super::*;
+
+    #[test]
+    fn a_repeated_field_or_member_is_refused_before_anything_is_written() {
+        let is_refused = |kind, names: [&[u8]; 3]| {
+            let mut collection = Collection::new(kind);
+            for name in names {
+                collection.push(name, &[0; 8]);
+            }
+            let (key, value) = (Some(b"k".to_vec()), Value::Collection(collection));
+            let item = Item::Key(Record { database: 0, key, value, expiry_ms: None });
+            DatabaseFilter(None).action_for_item(item).is_err_and(|it| it.text.contains("damaged"))
+        };
+        for kind in [Type::Hash, Type::Set, Type::SortedSet] {
+            assert!(is_refused(kind, [b"a", b"b", b"a"]) && !is_refused(kind, [b"a", b"b", b"c"]));
+        }
+        assert!(!is_refused(Type::List, [&[]; 3]));
+    }
 }
