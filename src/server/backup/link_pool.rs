@@ -251,9 +251,7 @@ impl LinkPool {
         let address = self.addresses.get(&node).map_or("its address", String::as_str);
         match error.kind() {
             ErrorKind::WouldBlock => format!("{address} did not answer in time"),
-            ErrorKind::UnexpectedEof => format!(
-                "{address} closed the connection (the node has stopped, or is too old for backups)"
-            ),
+            ErrorKind::UnexpectedEof => format!("{address} closed the connection"),
             _ => format!("{address}: {error}"),
         }
     }

@@ -63,11 +63,6 @@ pub(crate) fn run(matches: &ArgMatches) -> ExitCode {
         Err(WatchError::Request(RequestError::Client(error @ ClientError::Unknown(_)))) => {
             Failure::no_response(error)
         }
-        Err(WatchError::Request(RequestError::Failed(text)))
-            if text.starts_with("ERR unknown command") =>
-        {
-            Failure::general("feeds need cluster version 8: finish the upgrade of all nodes")
-        }
         Err(error) => Failure::general(error),
     };
     failure.report()
