@@ -23,11 +23,6 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     matches_metered(pattern, text, &mut |_| true) == Some(true)
 }
 
-/// Whether all of `text` matches `pattern`, ignoring ASCII case.
-pub fn matches_ignoring_case(pattern: &[u8], text: &[u8]) -> bool {
-    matches(&pattern.to_ascii_lowercase(), &text.to_ascii_lowercase())
-}
-
 /// As [`matches()`], and reports its work to `charge`, at most 4,096 steps at a time. A step is about one byte compared.
 /// Returns `None` as soon as `charge` returns false.
 ///

@@ -165,7 +165,7 @@ pub struct RespConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CrossGroupMode {
-    /// A command on keys of several groups runs atomically. Before cluster version 4 its parts run separately.
+    /// A command on keys of several groups runs atomically.
     #[default]
     Atomic,
     /// Cross-group commands run slot by slot, if that preserves their semantics.

@@ -65,7 +65,7 @@ pub struct Overview {
     keys: KeyPlacementReport,
     /// Sentences on what the nodes' cores do.
     core_use: Vec<String>,
-    /// The status of automatic repair, balancing and backups; `None` before cluster version 5.
+    /// The status of automatic repair, balancing and backups, if it is known.
     supervision: Option<SupervisionReport>,
     slots: Vec<SlotRange>,
     in_transit: Vec<SlotRange>,

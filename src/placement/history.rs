@@ -80,11 +80,6 @@ impl Change {
         }
     }
 
-    /// Returns the number of slots that changed owner.
-    pub fn moved_slot_count(&self) -> u32 {
-        self.moved_ranges.iter().map(|&(first, last, _)| u32::from(last - first) + 1).sum()
-    }
-
     /// Returns the number of slot ranges, nodes and groups in this record, which count towards `HISTORY_ITEMS_MAX`.
     fn item_count(&self) -> usize {
         let in_reason = match &self.reason {

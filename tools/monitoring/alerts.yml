@@ -59,7 +59,7 @@ groups:
           severity: warning
         annotations:
           summary: "Another node is unreachable"
-          description: "Start it, or check the network to its peer port. The status page of {{ $labels.instance }} has the details."
+          description: "Start it, or check the network to its peer port. The log says if its password or release is refused. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarDrainedNodeDown
         expr: sunstar_health_problems{rule="drained_node_down"} > 0
         for: 1h

@@ -3,12 +3,10 @@
 use super::*;
 
 #[test]
-fn case_matters_unless_it_is_ignored() {
+fn case_matters() {
     for (pattern, text) in [("save", "SAVE"), ("*MEM*y", "maxmemory-policy"), ("h[A-E]y", "hey")] {
         assert!(!matches(pattern.as_bytes(), text.as_bytes()), "{pattern}");
-        assert!(matches_ignoring_case(pattern.as_bytes(), text.as_bytes()), "{pattern}");
     }
-    assert!(!matches_ignoring_case(b"h[^E]y", b"hey"));
 }
 
 #[test]

@@ -78,9 +78,6 @@ pub enum Command<'a> {
 /// A command that no server would accept; nothing was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// No longer returned: a key may be empty.
-    #[error("the key is empty")]
-    EmptyKey,
     /// The key is too long.
     #[error("the key has {0} bytes: a key has at most {LONG_KEY_MAX} bytes")]
     KeyTooLong(usize),

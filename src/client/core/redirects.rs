@@ -14,7 +14,7 @@
 //! new one has no leader.
 //!
 //! A group that names itself has the slot, and a key is locked. The command is retried here only if it cannot use the
-//! lock queue (`lock_waiters`): before cluster version 5, or while the group cannot write.
+//! lock queue (`lock_waiters`), because the group cannot write.
 //!
 //! A redirect from a group that is no longer the slot's target is ignored. When many commands are redirected together,
 //! the first changes the target and the rest follow it.

@@ -39,7 +39,8 @@ impl Machine {
     }
 
     /// Recomputes [`Self::data_size`] from every key; a difference is a bug. A suspended machine returns the cached value.
-    pub fn recomputed_data_size(&self) -> UserDataSize {
+    #[cfg(test)]
+    pub(crate) fn recomputed_data_size(&self) -> UserDataSize {
         let summary = self.cached_summary.as_ref();
         summary.map_or_else(|| self.tables().recomputed_served_data_size(), |it| it.data_size)
     }

@@ -183,7 +183,7 @@ pub const NODE_DOWN: Rule = Rule {
     grace_s: 2,
     alert_after: Some("1m"),
     description: "Another node is unreachable",
-    remedy: "Start it, or check the network to its peer port.",
+    remedy: "Start it, or check the network to its peer port. The log says if its password or release is refused.",
     check: Check::PerPeer(|facts, peer| {
         let is_lost =
             facts.report.outlook.as_ref().is_some_and(|it| it.policy.lost.contains(&peer.node));

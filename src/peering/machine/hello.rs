@@ -147,15 +147,9 @@ impl<S: Copy + Ord> Peering<S> {
             {
                 it.to_string()
             }
-            // Earlier releases know no proofs, and so send no nonce.
-            _ if hello.nonce.is_none() => format!(
-                "{caller} has not proved a password, since it runs an earlier release or has none: start {caller} \
-                 with this release, and with an administrator's password in --password-file",
-                caller = hello.node
-            ),
             _ => format!(
-                "{caller} has not proved a password that {node} accepts: start {caller} with an administrator's \
-                 present one in --password-file",
+                "{caller} has not proved a password that {node} accepts: start {caller} with this release, and with \
+                 an administrator's present password in --password-file",
                 caller = hello.node
             ),
         };

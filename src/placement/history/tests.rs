@@ -42,7 +42,10 @@ fn history_describes_each_change() {
     master.apply(&join(1, 1), WallTime(5)).expect("accepted");
     master.apply(&Command::Leave { groups: vec![GroupId(1)] }, WallTime(7)).expect("accepted");
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
-    let describe = |it: &Change| (it.epoch, it.at.0, it.reason.to_string(), it.moved_slot_count());
+    let describe = |it: &Change| {
+        let moved = it.moved_ranges.iter().map(|&(first, last, _)| last - first + 1).sum::<u16>();
+        (it.epoch, it.at.0, it.reason.to_string(), moved)
+    };
     let descriptions: Vec<_> = master.map_history().map(describe).collect();
     let expected = [
         (2, 5, "join 1".to_owned(), 5461),

@@ -115,8 +115,7 @@ pub enum PlacementOperation {
         /// The zone of a new node.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         zone: Option<String>,
-        /// The `--memory` of a new node, which then gets only what fits. Programs before cluster
-        /// version 6 refuse the field.
+        /// The `--memory` of a new node, which then gets only what fits.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         memory: Option<u64>,
     },

@@ -57,7 +57,7 @@ const CALL_BYTES_PER_LEASE_US: u64 = 2;
 /// The longest lease of a transaction attempt. A transaction that would need a longer one fails.
 const LEASE_MAX: Micros = Micros::from_secs(3_600);
 
-/// The pause before retrying a locked slot that has no lock queue, as before cluster version 5.
+/// The pause before retrying a lock whose holder has not shown that it is active.
 const RETRY_PAUSE: Micros = Micros::from_millis(5);
 
 /// The back-off between transaction attempts. Each is shortened by the first, so the first restart does not wait.

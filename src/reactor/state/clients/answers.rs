@@ -34,8 +34,6 @@ pub(crate) struct CommandCounters {
 #[derive(Default)]
 pub(crate) struct CommandExecutor {
     pub(super) builder: ReplyBuilder,
-    /// The number of out-of-memory errors in the reply being built, without cached ones repeated for retried writes.
-    new_oom_rejections: usize,
     /// The answered frames whose messages are still on their way, oldest first.
     awaited_deliveries: VecDeque<AwaitedDelivery>,
     /// The connections that have published in this turn, and whose replies no gateway will hold.

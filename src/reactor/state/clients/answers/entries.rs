@@ -193,7 +193,8 @@ impl CommandExecutor {
             }
             Ok(Request::Write(batch)) => {
                 head.outcome = match self.apply_batch(hosted, entry_context, &batch, *at, task) {
-                    TimeSliceResult::Done(result) => self.outcome_of_batch(result),
+                    TimeSliceResult::Done(Ok(())) => Outcome::Ok,
+                    TimeSliceResult::Done(Err(error)) => session_error_to_outcome(error),
                     TimeSliceResult::Suspended(task) => return TimeSliceResult::Suspended(task),
                 };
                 self.counters.commands += batch.len() as u64;
@@ -294,7 +295,6 @@ impl CommandExecutor {
                 let slot = command.map(|it| it.operation.slot());
                 row.number = redirect_group_number(slot_locator, group, slot);
             }
-            kv::Status::MemoryFull => self.new_oom_rejections += usize::from(!answer.is_duplicate),
             _ => {
                 if let Some(kv::WaitNotice { token, .. }) = reply.and_then(kv::WaitNotice::read)
                     && let Some(command) = command
@@ -305,18 +305,6 @@ impl CommandExecutor {
             }
         }
         self.builder.push_write(row, reply);
-    }
-
-    /// Returns the overall outcome of a batch of writes: `MemoryFull` if every command was just refused for memory,
-    /// because clients from before cluster version 4 do not understand that refusal for single commands. A client whose
-    /// earlier attempt may have been applied resends the batch, and then gets an answer for each command.
-    fn outcome_of_batch(&mut self, result: Result<(), SessionError>) -> Outcome {
-        let refused = std::mem::take(&mut self.new_oom_rejections);
-        if refused > 0 && refused == self.builder.len() {
-            self.builder.clear();
-            return Outcome::MemoryFull;
-        }
-        result.map_or_else(session_error_to_outcome, |()| Outcome::Ok)
     }
 }
 
