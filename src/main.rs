@@ -10,6 +10,8 @@ const _: &str = env!(
 #[global_allocator]
 static ALLOCATOR: sunstar::io::Allocator = sunstar::io::Allocator;
 
+sunstar::io::define_memcpy!();
+
 fn main() -> std::process::ExitCode {
     sunstar::server::main()
 }

@@ -55,6 +55,7 @@ pub use sunstar_resp::validate_setting;
 pub use system::MessageLog;
 pub use system::allocator::{Allocator, stop_using_huge_pages};
 pub use system::cgroup::CgroupLimits;
+pub use system::copying::copy_bytes;
 pub use system::pinning::{PinnedCpus, Topology};
 
 // The request and response types of the administration port.

@@ -4,6 +4,7 @@ pub(super) mod allocator;
 mod block_memory;
 pub(super) mod cgroup;
 mod clock;
+pub(super) mod copying;
 pub(super) mod cpus;
 pub(super) mod direct_io;
 mod dma_files;
