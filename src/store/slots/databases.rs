@@ -1,7 +1,9 @@
 //! Finding, counting and swapping the keys of numbered databases.
 
-use sunstar_base::Slot;
+use std::ops::Range;
+
 use sunstar_base::limits::DATABASES;
+use sunstar_base::{Slot, SlotSet};
 
 use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
@@ -116,11 +118,21 @@ impl SlotTables {
         }
     }
 
-    /// Exchanges the keys of two databases in a slot.
-    pub fn swap_databases(&mut self, slot: Slot, one: u8, other: u8) {
-        if one == other || self.key_count_in(slot, one) + self.key_count_in(slot, other) == 0 {
+    /// Exchanges the keys of two databases in a run of slots. Only the slots that have such keys are visited.
+    pub fn swap_databases(&mut self, run: Range<u16>, one: u8, other: u8) {
+        if one == other {
             return;
         }
+        let occupied: SlotSet = self
+            .slots_with_keys(run.clone(), one)
+            .chain(self.slots_with_keys(run, other))
+            .collect();
+        for slot in occupied.iter() {
+            self.swap_databases_in_slot(slot, one, other);
+        }
+    }
+
+    fn swap_databases_in_slot(&mut self, slot: Slot, one: u8, other: u8) {
         self.record_bulk_removal();
         self.note_swap_for_feeds(slot, [one, other]);
         let mut order = self.database_map(slot);

@@ -70,9 +70,9 @@ pub(super) fn handler(id: Id) -> Option<Handler> {
 
 fn swapdb(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (one, other) = databases_to_swap(args[1], args[2]).map_err(static_error)?;
-    for slot in slots_in_range(space)? {
-        space.tables_mut().swap_databases(slot, one, other);
-    }
+    let run = numbers_in_range(space)?;
+    charge_slot_visits(space, run.clone());
+    space.tables_mut().swap_databases(run, one, other);
     reply.ok();
     Ok(())
 }

@@ -241,10 +241,8 @@ pub(crate) fn swap_slot_databases(
         space.check_all_slots_readable()?;
     }
     let run = readable_run(space.tables(), space.slot);
-    for slot in run.clone().filter_map(Slot::new) {
-        sunstar_meter::charge(10);
-        space.tables_mut().swap_databases(slot, one, other);
-    }
+    sunstar_meter::charge(10 * run.len() as u64);
+    space.tables_mut().swap_databases(run.clone(), one, other);
     reply.integer(run.end.into());
     Ok(())
 }
