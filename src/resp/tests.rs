@@ -451,6 +451,17 @@ fn a_node_that_leads_a_group_is_never_listed_as_a_replica() {
     assert_eq!(members(&mut env), 3, "each leads one");
 }
 
+#[test]
+fn a_replica_that_is_down_is_left_out_of_the_slots() {
+    let (mut env, client) = Harness::with_client();
+    let mut view = test_view(|_| Some(1));
+    for (is_up, is_listed) in [(true, true), (false, false)] {
+        view.nodes.get_mut(&NodeId(3)).expect("one of three").is_up = is_up;
+        env.gateway.update_topology(view.clone());
+        assert_eq!(env.send(client, "CLUSTER SLOTS\r\n").contains("\nh3"), is_listed);
+    }
+}
+
 /// If `CLUSTER SLOTS` listed node 2 as a replica, redis-py would still treat it as one after a `MOVED` to it, and
 /// `scan_iter` would miss the second group's keys.
 #[test]

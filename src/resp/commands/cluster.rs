@@ -101,7 +101,10 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
         writer.list(view.map.ranges(), |(first, last, group), writer| {
             let master = view.master_of(group).expect("the map has the groups that own slots");
             let mut nodes = replicas.get(&master).cloned().unwrap_or_default();
-            nodes.retain(|&it| listing.shards[&master].may_list(view, group, it));
+            // This reply has no field for health, so a client would go on sending reads to a dead replica.
+            nodes.retain(|&it| {
+                view.is_up(it.node) && listing.shards[&master].may_list(view, group, it)
+            });
             writer.array(3 + nodes.len());
             writer.integer(i64::from(first));
             writer.integer(i64::from(last));
