@@ -38,5 +38,5 @@ pub use io::{
     BackupError, BackupIo, FETCH_BYTES_MAX, PendingSummary, Progress, ReplicaId, Request, Response,
 };
 pub use keys::{BackupKey, KeyFileError, KeyId};
-pub use load_queue::{LOAD_PIECE_BYTES, Load, LoadQueue, SentLoad, loads_of};
+pub use load_queue::{LOAD_PIECE_BYTES, Load, LoadQueue, SentLoad, load_call, loads_of, pieces_of};
 pub use sunstar_kv::RESTORE_MARKER;

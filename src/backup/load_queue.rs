@@ -47,17 +47,29 @@ pub fn loads_of(
     id: Option<&str>,
 ) -> impl Iterator<Item = io::Result<Load>> {
     let slot = content.slot();
-    // Loading a slot first empties it, so the marker must be part of the loaded data.
-    let marker = id
-        .filter(|_| slot == Slot::of_key(RESTORE_MARKER))
-        .map(|id| (RESTORE_MARKER, id.as_bytes()));
-    let date_ahead = point.wall_clock_offsets.get(slot).to_string();
-    content.restore_pieces(point.time.0, marker, LOAD_PIECE_BYTES).map(move |piece| {
+    pieces_of(content, point, id).map(move |piece| {
         let mut piece = piece?;
-        let bytes = std::mem::take(&mut piece.bytes);
-        let call = call_of([b"LOADSLOT", date_ahead.as_bytes(), &bytes]);
+        let call = load_call(slot, point, &std::mem::take(&mut piece.bytes));
         Ok(Load { slot, call, piece })
     })
+}
+
+/// Returns the pieces in the calls of [`loads_of`].
+pub fn pieces_of(
+    content: &StreamingSlotExport<'_>,
+    point: &RestorePoint,
+    id: Option<&str>,
+) -> impl Iterator<Item = io::Result<RestorePiece>> {
+    // Loading a slot first empties it, so the marker must be part of the loaded data.
+    let marker = id
+        .filter(|_| content.slot() == Slot::of_key(RESTORE_MARKER))
+        .map(|id| (RESTORE_MARKER, id.as_bytes()));
+    content.restore_pieces(point.time.0, marker, LOAD_PIECE_BYTES)
+}
+
+/// Returns the call that loads `piece` into `slot`.
+pub fn load_call(slot: Slot, point: &RestorePoint, piece: &[u8]) -> Vec<u8> {
+    call_of([b"LOADSLOT", point.wall_clock_offsets.get(slot).to_string().as_bytes(), piece])
 }
 
 /// The calls that have no reply yet.

@@ -69,8 +69,9 @@ pub use sunstar_store::slots::{
     SlotCountsByState, SlotState, UserDataSize,
 };
 pub use sunstar_store::transfer::{
-    PieceRoutingHeader, RestorePiece, SlotContent, SlotError, SlotExport, SlotPieceError,
-    SlotPieceProducer, SlotPieceSummary, StreamingSlotExport, incremental_base_hash,
+    KeyTally, PieceRoutingHeader, RestorePiece, SlotContent, SlotError, SlotExport, SlotPiece,
+    SlotPieceError, SlotPieceProducer, SlotPieceSummary, StreamingSlotExport,
+    incremental_base_hash,
 };
 pub use sunstar_txn::locks::WaitNotice;
 
@@ -82,6 +83,7 @@ pub use self::api::lookups::LookupCounts;
 pub use self::api::memory_budget::{Allowance, DataLimit, RequiredMemory};
 #[doc(hidden)]
 pub use self::calls::named_keys::{add_locks_for_declared_keys, first_key_in_slot, lock_for_key};
+pub use self::calls::work::ELEMENTS_PER_COMMAND_MAX;
 pub use self::commands::entry::dry_run::predict_per_slot_requests;
 pub use self::commands::load_backup::PIECE_TOO_EARLY;
 pub use self::commands::rehearsal::{KeyCopyCache, Rehearsal, RehearsalConfig, ResumeContext};

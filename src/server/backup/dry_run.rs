@@ -1,20 +1,21 @@
-//! Loads a backup into state machines in this process, slot by slot, before the cluster is changed.
+//! Checks a backup slot by slot before the cluster is changed, and finds what a restore will make of it.
 //!
-//! Each runs at the cluster's version, so it rejects the same data and counts memory the same way.
-//!
-//! Up to eight threads each keep one slot in memory. There are fewer if their slots could exceed 128 MiB together.
+//! Keys are only counted, so none is kept in memory. Internal records are few, and a state machine in this process
+//! loads them, so that it rejects what the cluster would.
 
-use sunstar_backup::{Load, RestorePoint, loads_of};
+use sunstar_backup::{RestorePoint, load_call, pieces_of};
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::{Command, LogPosition, Machine, Operation, StreamingSlotExport};
+use sunstar_kv::{
+    Command, KeyTally, LogPosition, Machine, Operation, SlotPiece, StreamingSlotExport,
+};
 
 use super::passes::KeyTotals;
 use super::reading::VerifiedBackup;
 use super::spool::with_tmpdir_hint;
 
 struct DryRun {
-    /// A local state machine into which each slot is test-loaded, and then discarded again.
+    /// A local state machine into which each slot's records are loaded, and then discarded again.
     state_machine: Machine,
     now: WallTime,
 }
@@ -74,37 +75,43 @@ impl DryRun {
         id: Option<&str>,
     ) -> Result<CheckedSlot, Failure> {
         let (slot, mut hash, mut is_split) = (content.slot(), 0, false);
-        for load in loads_of(content, point, id) {
-            let Load { call, piece, .. } = with_tmpdir_hint(load)?;
+        let refuse = |cause: &str| {
+            Failure::general(format!(
+                "the cluster cannot take slot {slot} of the backup ({cause}), and is unchanged; try an earlier cut"
+            ))
+        };
+        let slot_ms =
+            (self.now.0 / 1_000).saturating_sub_signed(point.wall_clock_offsets.get(slot));
+        let mut tally = KeyTally::new(slot_ms);
+        for piece in pieces_of(content, point, id) {
+            let piece = with_tmpdir_hint(piece)?;
             if piece.slot_hash == Some(0) {
                 return Ok(CheckedSlot::default());
             }
-            self.execute(slot, &call).map_err(|cause| {
-                Failure::general(format!(
-                    "the cluster cannot take slot {slot} of the backup ({cause}), and is unchanged; try an earlier cut"
-                ))
-            })?;
+            let records = SlotPiece::reread(&piece.bytes).ok().and_then(|it| tally.take_keys(&it));
+            let records = records.ok_or_else(|| refuse("it is no full copy of its keys"))?;
+            self.execute(slot, &load_call(slot, point, &records)).map_err(|it| refuse(&it))?;
             (hash, is_split) = (piece.slot_hash.unwrap_or(0), piece.sequence > 0);
         }
-        let loaded = self.state_machine.slot_content(slot);
-        // With another hash, keys have already expired between the pieces.
-        let first_expiry = is_split
-            .then(|| if loaded.content_hash() == hash { loaded.first_expiry() } else { Some(0) })
-            .flatten();
-        drop(loaded);
-        // Applying a log entry removes only some expired keys, so apply empty entries until memory stops shrinking.
+        let keys = tally.finish();
+        // Applying a log entry removes only some expired records, so apply empty entries until memory stops shrinking.
         let mut bytes = u64::MAX;
         while self.state_machine.bytes() < bytes {
             bytes = self.state_machine.bytes();
             self.begin_log_entry();
         }
-        let (key_count, has_feeds) =
-            (self.state_machine.key_count(), self.state_machine.has_feeds());
+        let has_feeds = self.state_machine.has_feeds();
         let definitions_hash = self.state_machine.definitions_hash(slot);
         self.state_machine.discard_slot(slot);
         self.state_machine.free_dropped_keys(usize::MAX);
-        bytes -= self.state_machine.bytes();
-        Ok(CheckedSlot { hash, first_expiry, bytes, key_count, has_feeds, definitions_hash })
+        Ok(CheckedSlot {
+            hash,
+            first_expiry: keys.first_expiry.filter(|_| is_split),
+            bytes: keys.bytes + bytes - self.state_machine.bytes(),
+            key_count: keys.count,
+            has_feeds,
+            definitions_hash,
+        })
     }
 
     fn execute(&mut self, slot: Slot, args: &[u8]) -> Result<(), String> {

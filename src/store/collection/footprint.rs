@@ -3,9 +3,12 @@
 //! Replicas reject commands by these estimates, so they depend only on the content, not on the tree's shape, and never
 //! rise when an element is removed. `tests/system/limits/memory.py` compares them with resident memory.
 
-use super::deadlines::UNINDEXED_DEADLINES_MAX;
+use std::convert::Infallible;
+
+use super::deadlines::{UNINDEXED_DEADLINES_MAX, has_deadline, split_deadline};
 use super::element::Kind;
 use super::large::LargeCollection;
+use super::parts::CollectionPartDecoder;
 use crate::allocation::{MemoryCost, ONE_BYTE_GROWTH_MAX};
 use crate::tree::PartialItem;
 
@@ -47,25 +50,12 @@ impl LargeCollection {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        let (size, len) = (self.data_bytes() as u64, self.len() as u64);
-        // Estimate headers, branches and allocator rounding at a sixth of the items' bytes, with a cap per item.
-        let spare = (size / 6).min(len * ONE_BYTE_GROWTH_MAX);
-        // Lists and streams grow at their ends and so fill their leaves, unless only a few items fit in a leaf.
-        let filled =
-            |item_bytes| spare.max((size / 12).min(len * ONE_BYTE_GROWTH_MAX) + len * item_bytes);
-        let trees = match self.kind {
-            Kind::List => tree_memory(size + filled(LIST_ITEM_OVERHEAD)),
-            Kind::Stream => tree_memory(size + filled(STREAM_ITEM_OVERHEAD)),
-            Kind::Set | Kind::Hash => tree_memory(size + spare + len * HASHED_ITEM_OVERHEAD),
-            Kind::SortedSet => {
-                tree_memory(size + spare + len * HASHED_ITEM_OVERHEAD)
-                    + tree_memory(size + spare + len * SCORED_ITEM_OVERHEAD)
-            }
-        };
-        let timed = self.expiring_count();
-        let is_indexed = timed > UNINDEXED_DEADLINES_MAX;
-        let rows = if is_indexed { tree_memory(timed as u64 * DEADLINE_ROW_BYTES) } else { 0 };
-        COLLECTION_OVERHEAD + trees + rows + self.partial_item_bytes()
+        memory_bytes_for(
+            self.kind,
+            self.data_bytes() as u64,
+            self.len() as u64,
+            self.expiring_count(),
+        ) + self.partial_item_bytes()
     }
 
     /// Returns the memory estimate of cluster versions 4 and 5, which is needed to replay their log entries.
@@ -95,6 +85,71 @@ impl LargeCollection {
     fn partial_item_bytes(&self) -> u64 {
         self.partial_item.as_deref().map_or(0, PartialItem::memory_bytes)
     }
+}
+
+/// What the memory estimate of a large collection depends on, added up from its parts.
+pub(crate) struct CollectionSize {
+    kind: Kind,
+    decoder: CollectionPartDecoder,
+    data_bytes: u64,
+    len: u64,
+    expiring_count: usize,
+}
+
+impl CollectionSize {
+    pub(crate) const fn new(kind: Kind) -> Self {
+        let decoder = CollectionPartDecoder::new(kind);
+        Self { kind, decoder, data_bytes: 0, len: 0, expiring_count: 0 }
+    }
+
+    pub(crate) const fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Adds the elements of a full copy's next part. A field with a deadline counts only if that `is_ahead`.
+    pub(crate) fn add_part(&mut self, part: &[u8], mut is_ahead: impl FnMut(u64) -> bool) {
+        let Ok(()) = self.decoder.read(part, |items| {
+            for &item in items {
+                let expires = has_deadline(self.kind, item.order);
+                if !expires || is_ahead(split_deadline(item).1) {
+                    self.data_bytes += item.size() as u64;
+                    self.len += 1;
+                    self.expiring_count += usize::from(expires);
+                }
+            }
+            Ok::<_, Infallible>(())
+        });
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        memory_bytes_for(self.kind, self.data_bytes, self.len, self.expiring_count)
+    }
+}
+
+/// Returns the estimate for `len` elements of `size` bytes in all, of which `timed` have a deadline.
+#[inline]
+fn memory_bytes_for(kind: Kind, size: u64, len: u64, timed: usize) -> u64 {
+    // Estimate headers, branches and allocator rounding at a sixth of the items' bytes, with a cap per item.
+    let spare = (size / 6).min(len * ONE_BYTE_GROWTH_MAX);
+    // Lists and streams grow at their ends and so fill their leaves, unless only a few items fit in a leaf.
+    let filled =
+        |item_bytes| spare.max((size / 12).min(len * ONE_BYTE_GROWTH_MAX) + len * item_bytes);
+    let trees = match kind {
+        Kind::List => tree_memory(size + filled(LIST_ITEM_OVERHEAD)),
+        Kind::Stream => tree_memory(size + filled(STREAM_ITEM_OVERHEAD)),
+        Kind::Set | Kind::Hash => tree_memory(size + spare + len * HASHED_ITEM_OVERHEAD),
+        Kind::SortedSet => {
+            tree_memory(size + spare + len * HASHED_ITEM_OVERHEAD)
+                + tree_memory(size + spare + len * SCORED_ITEM_OVERHEAD)
+        }
+    };
+    let is_indexed = timed > UNINDEXED_DEADLINES_MAX;
+    let rows = if is_indexed { tree_memory(timed as u64 * DEADLINE_ROW_BYTES) } else { 0 };
+    COLLECTION_OVERHEAD + trees + rows
 }
 
 const fn tree_memory(bytes: u64) -> u64 {

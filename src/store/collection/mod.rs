@@ -30,6 +30,7 @@ mod value;
 
 pub use self::deadline_order::HashField;
 pub use self::element::{Element, Kind};
+pub(crate) use self::footprint::CollectionSize;
 pub(crate) use self::large::{LargeCollection, LargeCollectionRef, UndoLog};
 pub use self::members::{Member, MemberFinder, Members};
 pub(crate) use self::parts::{

@@ -90,7 +90,13 @@ impl LongString {
     /// Estimates the memory use. Unallocated zero blocks count too, so writing to one never fails for lack of memory.
     #[inline]
     pub(crate) const fn memory_bytes(&self) -> u64 {
-        LONG_STRING_OVERHEAD + self.block_count() as u64 * (BLOCK_BYTES as u64 + BLOCK_OVERHEAD)
+        Self::memory_bytes_for(self.len)
+    }
+
+    #[inline]
+    pub(crate) const fn memory_bytes_for(len: usize) -> u64 {
+        LONG_STRING_OVERHEAD
+            + len.div_ceil(BLOCK_BYTES) as u64 * (BLOCK_BYTES as u64 + BLOCK_OVERHEAD)
     }
 
     /// Returns the memory, in bytes, of the blocks that the clone `later` no longer shares.

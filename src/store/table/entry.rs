@@ -623,6 +623,7 @@ impl<'a> Name<'a> {
     }
 
     /// Returns how much more this entry adds to the content hash than it would with version 0.
+    #[inline]
     pub(crate) fn version_hash_delta(&self, KeyMeta { version, expiry }: KeyMeta) -> u64 {
         let key = self.hash();
         content_hash::of_key_meta(key, version, expiry)

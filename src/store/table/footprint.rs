@@ -3,7 +3,7 @@
 //! Replicas reject commands by this estimate, so it depends only on an entry's content and is fixed by the cluster
 //! version. It is calibrated to the server's allocator: `tests/system/limits/memory.py` makes the comparison.
 
-use super::compact::INLINE_MAX;
+use super::compact::{EXPIRY_BYTES, INLINE_MAX};
 use super::entry::{Entry, Name};
 use crate::allocation::{MemoryCost, allocated_size};
 use crate::collection::LargeCollection;
@@ -26,16 +26,24 @@ const V3_KEY_OVERHEAD: u64 = 72;
     reason = "twice in every write, and the parts share their branches"
 )]
 pub fn entry_cost(entry: &Entry) -> MemoryCost {
+    cost_without_big_value(entry.key_value_len(), entry.expiry() != 0) + entry.big_value_memory()
+}
+
+/// Returns the estimate for an entry whose key and short value have `key_value_len` bytes.
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "see `entry_cost`")]
+pub(crate) fn cost_without_big_value(key_value_len: usize, expires: bool) -> MemoryCost {
+    let len = key_value_len + if expires { EXPIRY_BYTES } else { 0 };
     let mut own = MemoryCost::same_in_all_versions(KEY_OVERHEAD);
-    if entry.len() > INLINE_MAX {
+    if len > INLINE_MAX {
         let (bytes, legacy_bytes) =
-            (allocated_size(entry.key_value_len() as u64), allocated_size(entry.len() as u64));
+            (allocated_size(key_value_len as u64), allocated_size(len as u64));
         own = own + MemoryCost { bytes, legacy_bytes };
     }
-    if entry.expiry() != 0 {
+    if expires {
         own = own + MemoryCost { bytes: EXPIRY_OVERHEAD, legacy_bytes: LEGACY_EXPIRY_OVERHEAD };
     }
-    own + entry.big_value_memory()
+    own
 }
 
 /// Returns at least the memory estimate of a feed's history that has this name and no revisions.

@@ -38,6 +38,7 @@ pub(crate) use self::compact::PREFETCHED_VALUE_BYTES;
 pub(crate) use self::deadlines::ExpirySortKey;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, KEY_VERSION_END, KeyMeta, Name};
+pub(crate) use self::footprint::cost_without_big_value;
 pub(crate) use self::footprint::empty_history_cost;
 pub use self::footprint::{entry_cost, v3_entry_bytes};
 pub use self::location::Location;

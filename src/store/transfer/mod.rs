@@ -2,6 +2,7 @@
 
 mod error;
 mod export;
+mod key_tally;
 mod piece;
 mod restore_pieces;
 mod slot_content;
@@ -9,6 +10,7 @@ mod streamed_slot;
 
 pub use self::error::SlotError;
 pub use self::export::{SlotExport, SlotPieceProducer};
+pub use self::key_tally::{KeyTally, SlotKeyTotals};
 pub use self::piece::{
     EntryChange, PieceRoutingHeader, SlotPiece, SlotPieceError, SlotPieceHeader, format_version,
     incremental_base_hash, set_piece_slot_time,

@@ -418,8 +418,22 @@ impl<'a> SlotPiece<'a> {
 
     /// Returns the piece's changes, in order.
     pub fn entry_changes(&self) -> impl Iterator<Item = EntryChange<'a>> + use<'a> {
-        let (mut reader, format) = (Reader(self.encoded_changes), self.format);
-        std::iter::from_fn(move || EntryChange::read(&mut reader, format).ok())
+        EntryChanges { reader: Reader(self.encoded_changes), format: self.format }
+    }
+}
+
+struct EntryChanges<'a> {
+    reader: Reader<'a>,
+    format: u16,
+}
+
+impl<'a> Iterator for EntryChanges<'a> {
+    type Item = EntryChange<'a>;
+
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "see `EntryChange::read`")]
+    fn next(&mut self) -> Option<EntryChange<'a>> {
+        EntryChange::read(&mut self.reader, self.format).ok()
     }
 }
 

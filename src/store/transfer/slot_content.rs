@@ -161,13 +161,6 @@ impl SlotContent {
         keys.filter_map(|entry| Some((entry.key(), entry.as_string()?.bytes(), entry.expiry())))
     }
 
-    /// The earliest expiry time of any key, hash field or internal record, by the slot's own clock (not Unix time).
-    pub fn first_expiry(&self) -> Option<u64> {
-        let deadlines =
-            self.non_transient_entries().flat_map(|it| [it.expiry(), it.first_field_deadline()]);
-        deadlines.filter(|&expiry| expiry != 0).min()
-    }
-
     /// Returns a [source](super::SlotPieceSource) of this content's pieces, which encodes each when it is asked for.
     pub fn piece_source(
         &self,

@@ -5,7 +5,7 @@ use std::io::Cursor;
 
 use sunstar_base::call::call_of;
 use sunstar_base::{ClusterVersion, GroupId, Sequence, SlotSet, Term, WallTime};
-use sunstar_kv::{BackupView, Command, LogPosition, Machine, Operation};
+use sunstar_kv::{BackupView, Command, KeyTally, LogPosition, Machine, Operation, SlotPiece};
 use sunstar_rdb::{Item, Reader, Type, Value, Writer};
 
 use super::*;
@@ -175,6 +175,34 @@ fn uncommitted_changes_and_incomplete_copies_are_ignored() {
     run_command(&mut machine, "DEL {a}set");
     push_snapshot(&mut spool, &machine.backup_view(), Some(&second), 9_000);
     assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), second.content_hash(slot()));
+}
+
+#[test]
+fn a_tally_of_the_pieces_gives_the_keys_and_the_memory_of_the_loaded_slot() {
+    let mut source = populated_machine();
+    run_command(&mut source, "HSET {a}fleeting f v");
+    run_command(&mut source, "HPEXPIRE {a}fleeting 4000 FIELDS 1 f");
+    let pieces = source.slot_content(slot()).piece_source(3_000);
+    let streamed = StreamingSlotExport::from_pieces(slot(), &pieces).unwrap();
+    let mut target = Machine::with_version(ClusterVersion::NEWEST, GroupId(1), &SlotSet::full());
+    let mut tallies = [1_000, 1_950, 7_000, 100_000].map(|ms| (ms, KeyTally::new(ms)));
+    for piece in streamed.restore_pieces(7, None, 2_000).map(Result::unwrap) {
+        run_call(&mut target, &call_of([b"LOADSLOT", &b"0"[..], &piece.bytes]));
+        for (_, tally) in &mut tallies {
+            tally.take_keys(&SlotPiece::parse(&piece.bytes).unwrap()).unwrap();
+        }
+    }
+    for (now_ms, tally) in tallies {
+        for _ in 0..100 {
+            target.begin_entry(target.applied().0.next(), Term(1), WallTime(now_ms * 1_000));
+        }
+        let totals = tally.finish();
+        assert_eq!(
+            (totals.count, totals.bytes, totals.first_expiry),
+            (target.key_count(), target.data_size().bytes, Some(1_091)),
+            "at {now_ms}"
+        );
+    }
 }
 
 #[test]
