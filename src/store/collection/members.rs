@@ -12,6 +12,7 @@ use super::large::{LargeCollection, LargeCollectionRef, name_keyed_item};
 use super::score::{self, EncodedScore};
 use super::value::{Collection, Storage, charge_element_read};
 use super::{int_set, packed};
+use crate::cache::prefetch;
 use crate::tree::{Item, SearchHint, Tree};
 
 /// The metered cost, in instructions, of looking for a member near the last one.
@@ -22,6 +23,9 @@ const MEMBER_BYTES: usize = 40;
 
 /// A result of this many members needs only one allocation.
 const SMALL_RESULT: usize = 24;
+
+/// How many members ahead a name is prefetched while a collection is built.
+const PREFETCH_DISTANCE: usize = 16;
 
 /// A member of a set or sorted set.
 #[derive(Clone, Copy, Debug)]
@@ -201,12 +205,20 @@ impl<'a> Members<'a> {
         sort(&mut by_score, |one: &(u64, usize), other| {
             one.0.cmp(&other.0).then_with(|| scored[one.1].name.cmp(scored[other.1].name))
         });
-        let items = self.list.iter().enumerate().map(|(at, it)| item(at, it.order));
-        LargeCollection::from_sorted(
-            self.kind,
-            items,
-            by_score.into_iter().map(|(order, at)| item(at, order)),
-        )
+        // Either order jumps through the source, so each name would be a cache miss.
+        let items = self.list.iter().enumerate().map(|(at, it)| {
+            self.list.get(at + PREFETCH_DISTANCE).inspect(|it| prefetch(it.name));
+            item(at, it.order)
+        });
+        let ranked = by_score.iter().enumerate().map(|(rank, &(order, at))| {
+            if let Some(&(_, later)) = by_score.get(rank + 2 * PREFETCH_DISTANCE) {
+                prefetch(&scored[later]);
+                prefetch(&values[later]);
+                prefetch(scored[by_score[rank + PREFETCH_DISTANCE].1].name);
+            }
+            item(at, order)
+        });
+        LargeCollection::from_sorted(self.kind, items, ranked)
     }
 
     fn fit_packed(&self) -> bool {
