@@ -83,7 +83,6 @@ pub use self::api::lookups::LookupCounts;
 pub use self::api::memory_budget::{Allowance, DataLimit, RequiredMemory};
 #[doc(hidden)]
 pub use self::calls::named_keys::{add_locks_for_declared_keys, first_key_in_slot, lock_for_key};
-pub use self::calls::work::ELEMENTS_PER_COMMAND_MAX;
 pub use self::commands::entry::dry_run::predict_per_slot_requests;
 pub use self::commands::load_backup::PIECE_TOO_EARLY;
 pub use self::commands::rehearsal::{KeyCopyCache, Rehearsal, RehearsalConfig, ResumeContext};

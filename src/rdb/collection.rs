@@ -1,6 +1,6 @@
 //! Hashes, lists, sets and sorted sets, decoded from any of their encodings and written in the plainest.
 
-use std::io::Read;
+use std::io::BufRead;
 use std::iter;
 use std::ops::RangeInclusive;
 
@@ -72,6 +72,7 @@ impl Collection {
     }
 
     /// Returns the bytes of memory that the collection takes.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.bytes.len()
             + size_of_val(self.lengths.as_slice())
@@ -87,8 +88,14 @@ impl Collection {
     /// Appends an element.
     #[inline]
     pub fn push(&mut self, name: &[u8], value: &[u8]) {
-        self.lengths.push([name.len(), value.len()]);
         append_with_yields(&mut self.bytes, name);
+        self.push_value(name.len(), value);
+    }
+
+    /// Completes the element whose name ends the bytes.
+    #[inline]
+    fn push_value(&mut self, name_len: usize, value: &[u8]) {
+        self.lengths.push([name_len, value.len()]);
         append_with_yields(&mut self.bytes, value);
     }
 
@@ -175,15 +182,14 @@ pub(crate) const fn collection_type(code: u8) -> Option<Type> {
 
 /// Reads a collection with the type code `code`. Returns `Value::TooLarge` if it exceeds `total_bytes_max` bytes.
 pub(crate) fn read_collection(
-    input: &mut Input<impl Read>,
+    input: &mut Input<impl BufRead>,
     code: u8,
     kind: Type,
     total_bytes_max: usize,
 ) -> Result<Value, Error> {
     let mut builder = CollectionBuilder {
         collection: Some(Collection::new(kind)),
-        name: Vec::new(),
-        awaits_value: false,
+        open_name_len: None,
         string_bytes_max: input.string_bytes_max,
         total_bytes_max,
     };
@@ -226,7 +232,7 @@ pub(crate) fn read_collection(
     }
     match builder {
         CollectionBuilder { collection: None, .. } => Ok(Value::TooLarge),
-        CollectionBuilder { collection: Some(collection), awaits_value: false, .. } => {
+        CollectionBuilder { collection: Some(collection), open_name_len: None, .. } => {
             Ok(Value::Collection(collection))
         }
         _ => Err(INVALID_COLLECTION),
@@ -239,9 +245,8 @@ const INVALID_COLLECTION: Error = Error::Invalid("collection");
 struct CollectionBuilder {
     /// The collection so far; `None` once it is too large, after which the rest is skipped.
     collection: Option<Collection>,
-    /// The last element's name, and whether it still waits for its value or score.
-    name: Vec<u8>,
-    awaits_value: bool,
+    /// The length of the name at the end of the collection's bytes, if that still waits for its value or score.
+    open_name_len: Option<usize>,
     string_bytes_max: usize,
     total_bytes_max: usize,
 }
@@ -249,7 +254,7 @@ struct CollectionBuilder {
 impl CollectionBuilder {
     fn read(
         &mut self,
-        input: &mut Input<impl Read>,
+        input: &mut Input<impl BufRead>,
         encoding: StringEncoding,
         unpack: packed::DecodeFn,
         string: &mut Vec<u8>,
@@ -259,38 +264,42 @@ impl CollectionBuilder {
             self.collection = None;
             return Ok(());
         }
-        if collection.lengths.is_empty() {
+        if collection.lengths.capacity() == 0 {
             collection.lengths.reserve(SMALL_ELEMENTS);
             collection.bytes.reserve(string.len().clamp(SMALL_BYTES, *UNDECODED_BYTES.end()));
         }
         unpack(string, &mut |text| self.push(text)).ok_or(INVALID_COLLECTION)
     }
 
+    #[inline]
     fn push(&mut self, text: &[u8]) -> Option<()> {
-        self.collection.take_if(|it| {
-            text.len() > self.string_bytes_max || it.memory_bytes() > self.total_bytes_max
-        });
         let Some(collection) = &mut self.collection else { return Some(()) };
-        match collection.kind {
-            Type::List => collection.push(&[], text),
-            Type::Set => collection.push(text, &[]),
-            _ if !self.awaits_value => {
-                text.clone_into(&mut self.name);
-                self.awaits_value = true;
+        let whole_bytes = collection.memory_bytes() - self.open_name_len.unwrap_or(0);
+        if text.len() > self.string_bytes_max || whole_bytes > self.total_bytes_max {
+            self.collection = None;
+            return Some(());
+        }
+        match (collection.kind, self.open_name_len) {
+            (Type::List, _) => collection.push(&[], text),
+            (Type::Set, _) => collection.push(text, &[]),
+            (_, None) => {
+                append_with_yields(&mut collection.bytes, text);
+                self.open_name_len = Some(text.len());
             }
-            Type::Hash | Type::Stream => {
-                collection.push(&self.name, text);
-                self.awaits_value = false;
+            (Type::Hash | Type::Stream, Some(_)) => {
+                collection.push_value(self.open_name_len.take()?, text);
             }
-            Type::SortedSet => self.push_score(str::from_utf8(text).ok()?.parse().ok()?)?,
+            (Type::SortedSet, Some(_)) => {
+                self.push_score(str::from_utf8(text).ok()?.parse().ok()?)?;
+            }
         }
         Some(())
     }
 
+    #[inline]
     fn push_score(&mut self, score: f64) -> Option<()> {
         if let Some(collection) = &mut self.collection {
-            std::mem::take(&mut self.awaits_value).then_some(())?;
-            collection.push(&self.name, &score.to_le_bytes());
+            collection.push_value(self.open_name_len.take()?, &score.to_le_bytes());
         }
         (!score.is_nan()).then_some(())
     }

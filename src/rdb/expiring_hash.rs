@@ -7,7 +7,7 @@
 //! | 25 | Redis 7.4 | earliest date in 8 bytes, listpack of (field, value, date)* | 0 |
 //! | 22, 23 | its release candidates | as 24 and 25 without the earliest date, and with whole dates | 0 |
 
-use std::io::Read;
+use std::io::BufRead;
 
 use sunstar_base::decimal;
 
@@ -26,7 +26,7 @@ const INVALID_HASH: Error = Error::Invalid("hash with expiring fields");
 
 /// Reads a hash with a type code from 22 to 25. Returns `Value::TooLarge` if it exceeds `size_max` bytes.
 pub(crate) fn read_expiring_hash(
-    input: &mut Input<impl Read>,
+    input: &mut Input<impl BufRead>,
     code: u8,
     version: u16,
     size_max: usize,
@@ -64,7 +64,7 @@ pub(crate) fn read_expiring_hash(
     Ok(hash.map_or(Value::TooLarge, Value::Collection))
 }
 
-fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, Error> {
+fn read_packed(input: &mut Input<impl BufRead>, size_max: usize) -> Result<Value, Error> {
     let Some(bytes) = input.read_string_up_to(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
         return Ok(Value::TooLarge);
     };

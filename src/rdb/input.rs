@@ -1,7 +1,7 @@
 //! Reads RDB lengths and strings, the primitives of the format.
 
-use std::io::Read;
-use std::ops::RangeInclusive;
+use std::io::{BufRead, ErrorKind};
+use std::ops::{Range, RangeInclusive};
 
 use sunstar_base::ReplayRules;
 use sunstar_base::decimal::Decimal;
@@ -13,11 +13,14 @@ use crate::output::{push_length, push_length_u64};
 use crate::packed::{self, DecodeFn};
 use crate::{Crc64Digest, Error, new_digest};
 
-/// A byte source that tracks the count and checksum of the bytes read. It never reads ahead.
+/// A byte source that tracks the count and checksum of the bytes read. It never consumes more than it has read.
 pub(crate) struct Input<R> {
     source: R,
+    /// The part of the source's buffer that is not read yet. What precedes it is consumed later, all at once, because
+    /// the checksum is fast only over long runs.
+    unread: Range<usize>,
     /// `None` for a payload, whose checksum is verified beforehand.
-    running_crc: Option<Box<BufferedDigest>>,
+    running_crc: Option<Box<Crc64Digest>>,
     pub(crate) position: u64,
     pub(crate) string_bytes_max: usize,
     pub(crate) listpack_decoder: DecodeFn,
@@ -25,28 +28,6 @@ pub(crate) struct Input<R> {
     pub(crate) rules: ReplayRules,
     /// Whether a small packed collection is read as a [`Value::Dump`](crate::Value::Dump).
     pub(crate) keeps_packed: bool,
-}
-
-/// Gathers the bytes of short reads, because the checksum is fast only over long runs.
-struct BufferedDigest {
-    digest: Crc64Digest,
-    pending: Vec<u8>,
-}
-
-impl BufferedDigest {
-    #[inline]
-    fn update(&mut self, bytes: &[u8]) {
-        if self.pending.len() + bytes.len() > 4 << 10 {
-            return self.flushed().update(bytes);
-        }
-        self.pending.extend_from_slice(bytes);
-    }
-
-    fn flushed(&mut self) -> &mut Crc64Digest {
-        self.digest.update(&self.pending);
-        self.pending.clear();
-        &mut self.digest
-    }
 }
 
 /// The maximum LZF expansion ratio: three bytes decompress to at most 264.
@@ -66,15 +47,19 @@ pub(crate) enum StringEncoding {
     Compressed { stored_len: u64, original_len: u64 },
 }
 
-impl<R: Read> Input<R> {
+#[expect(
+    clippy::inline_always,
+    reason = "most strings are short, and returning each step's result in memory takes longer than reading them"
+)]
+impl<R: BufRead> Input<R> {
     pub(crate) fn of_file(source: R) -> Self {
-        let crc = BufferedDigest { digest: new_digest(), pending: Vec::new() };
-        Self { running_crc: Some(Box::new(crc)), ..Self::new(source) }
+        Self { running_crc: Some(Box::new(new_digest())), ..Self::new(source) }
     }
 
     pub(crate) fn new(source: R) -> Self {
         Self {
             source,
+            unread: 0..0,
             running_crc: None,
             position: 0,
             string_bytes_max: LONG_VALUE_MAX,
@@ -84,26 +69,44 @@ impl<R: Read> Input<R> {
         }
     }
 
-    pub(crate) fn checksum(&mut self) -> u64 {
-        self.running_crc.as_mut().map_or(0, |crc| crc.flushed().finalize())
+    /// Consumes what was read, and returns the checksum of all of it.
+    pub(crate) fn checksum(&mut self) -> Result<u64, Error> {
+        self.consume()?;
+        Ok(self.running_crc.as_ref().map_or(0, |crc| crc.finalize()))
     }
 
+    /// Makes the source go on behind the last byte that was read.
+    pub(crate) fn consume(&mut self) -> Result<(), Error> {
+        let count = std::mem::take(&mut self.unread).start;
+        if count > 0 {
+            if let Some(crc) = &mut self.running_crc {
+                crc.update(&self.source.fill_buf()?[..count]);
+            }
+            self.source.consume(count);
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
     pub(crate) fn read_array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let mut bytes = [0; N];
         self.read_exact(&mut bytes)?;
         Ok(bytes)
     }
 
+    #[inline(always)]
     pub(crate) fn read_byte(&mut self) -> Result<u8, Error> {
         self.read_array().map(|[byte]| byte)
     }
 
+    #[inline(always)]
     pub(crate) fn read_len(&mut self) -> Result<u64, Error> {
         let first = self.read_byte()?;
         self.decode_length(first)
     }
 
     /// Reads a string. Skips it and returns `None` if it exceeds `string_bytes_max` bytes.
+    #[inline(always)]
     pub(crate) fn read_string(&mut self) -> Result<Option<Vec<u8>>, Error> {
         self.read_string_up_to(self.string_bytes_max)
     }
@@ -126,6 +129,7 @@ impl<R: Read> Input<R> {
         }
     }
 
+    #[inline(always)]
     pub(crate) fn read_string_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
         let mut string = Vec::new();
         let encoding = self.read_encoding()?;
@@ -134,6 +138,7 @@ impl<R: Read> Input<R> {
 
     /// Replaces the content of `string` with the string whose `encoding` was just read. Skips that and returns false if it
     /// exceeds `limit` bytes.
+    #[inline(always)]
     pub(crate) fn read_body_into(
         &mut self,
         encoding: StringEncoding,
@@ -208,6 +213,7 @@ impl<R: Read> Input<R> {
         self.read_exact(&mut copy[start..]).map(|()| Some(copy))
     }
 
+    #[inline(always)]
     pub(crate) fn read_encoding(&mut self) -> Result<StringEncoding, Error> {
         Ok(match self.read_byte()? {
             0xC0 => Integer(i8::from_le_bytes(self.read_array()?).into()),
@@ -218,6 +224,7 @@ impl<R: Read> Input<R> {
         })
     }
 
+    #[inline(always)]
     fn decode_length(&mut self, first: u8) -> Result<u64, Error> {
         match first {
             0..0x40 => Ok(first.into()),
@@ -259,23 +266,41 @@ impl<R: Read> Input<R> {
     }
 
     /// Reads exactly `bytes.len()` bytes, and charges the command's CPU budget for reading and parsing short strings.
-    #[inline]
+    #[inline(always)]
     fn read_exact(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.read_metered(bytes, 2)
     }
 
     #[inline(always)]
-    #[expect(
-        clippy::inline_always,
-        reason = "most reads are of one byte, which then is no call of `memcpy`"
-    )]
     fn read_metered(&mut self, bytes: &mut [u8], bytes_per_instruction: u64) -> Result<(), Error> {
-        self.source.read_exact(bytes)?;
+        let end = self.unread.start + bytes.len();
+        if end < self.unread.end {
+            bytes.copy_from_slice(&self.source.fill_buf()?[self.unread.start..end]);
+            self.unread.start = end;
+        } else {
+            self.read_from_next_buffer(bytes)?;
+        }
         meter::charge(4 + bytes.len() as u64 / bytes_per_instruction);
+        self.position += bytes.len() as u64;
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn read_from_next_buffer(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
+        self.consume()?;
+        let buffer = match self.source.fill_buf() {
+            Err(error) if error.kind() == ErrorKind::Interrupted => &[],
+            buffer => buffer?,
+        };
+        if let Some(first) = buffer.get(..bytes.len()) {
+            bytes.copy_from_slice(first);
+            self.unread = bytes.len()..buffer.len();
+            return Ok(());
+        }
+        self.source.read_exact(bytes)?;
         if let Some(crc) = &mut self.running_crc {
             crc.update(bytes);
         }
-        self.position += bytes.len() as u64;
         Ok(())
     }
 }

@@ -34,6 +34,9 @@ pub(crate) fn decode_intset(mut bytes: &[u8], take: ElementVisitor<'_>) -> Optio
 /// Decodes a listpack: a size, a count, and entries that each end with their own size (the backlen).
 pub(crate) fn decode_listpack(bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     decode_entries(bytes, take, |size, rest| {
+        if size < 0x80 {
+            return (usize::from(byte(rest)?) == size).then_some(());
+        }
         let width = backlen_width(size, rest.first() == Some(&0x7F));
         rest.split_off(..width)?.iter().copied().eq(encode_backlen(size, width)).then_some(())
     })

@@ -1,6 +1,6 @@
 //! Reads a snapshot, key by key.
 
-use std::io::Read;
+use std::io::BufRead;
 
 use sunstar_base::decimal;
 use sunstar_base::limits::VALUE_MAX;
@@ -10,7 +10,7 @@ use crate::value::LayoutField::{FixedLengthBytes, Lengths, Repeated, Text};
 use crate::value::{self, TypeName, Value, skip_fields, skip_key_metadata, skip_module};
 use crate::{Error, REDIS_8_8_VERSION, VALKEY_VERSION, code, has_redis_8_types};
 
-/// An RDB file reader. It makes small reads, so the source should be buffered. It reads nothing past the checksum.
+/// An RDB file reader. It leaves its source just behind the checksum.
 pub struct Reader<R> {
     input: Input<R>,
     version: u16,
@@ -60,7 +60,7 @@ pub struct Record {
     pub expiry_ms: Option<i64>,
 }
 
-impl<R: Read> Reader<R> {
+impl<R: BufRead> Reader<R> {
     /// Reads the header.
     ///
     /// # Errors
@@ -187,13 +187,14 @@ impl<R: Read> Reader<R> {
 
     /// Verifies the checksum, if any: files before version 5 have none, and `rdbchecksum no` writes zero.
     fn verify_checksum(&mut self) -> Result<(), Error> {
-        let computed = self.input.checksum();
+        let computed = self.input.checksum()?;
         let stored =
             if self.version < 5 { 0 } else { u64::from_le_bytes(self.input.read_array()?) };
+        self.input.consume()?;
         if stored == 0 || stored == computed { Ok(()) } else { Err(Error::Checksum) }
     }
 }
 
-fn read_first_line(input: &mut Input<impl Read>) -> Result<Vec<u8>, Error> {
+fn read_first_line(input: &mut Input<impl BufRead>) -> Result<Vec<u8>, Error> {
     Ok(input.read_string()?.into_iter().flatten().take_while(|&byte| byte != b'\n').collect())
 }

@@ -6,7 +6,7 @@
 //! entry:   flags  ms − base  sequence − base   (value×n | m (field value)×m)   its number of texts
 //! ```
 
-use std::io::Read;
+use std::io::BufRead;
 
 use sunstar_base::call::{arguments_of, call_of, push_argument};
 use sunstar_base::decimal;
@@ -29,7 +29,7 @@ const INVALID_STREAM: Error = Error::Invalid("stream");
 
 /// Reads a stream with type code 15, 19, 21, 26 or 27.
 pub(crate) fn read_stream(
-    input: &mut Input<impl Read>,
+    input: &mut Input<impl BufRead>,
     code: u8,
     total_bytes_max: usize,
 ) -> Result<Value, Error> {

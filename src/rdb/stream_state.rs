@@ -7,7 +7,7 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::io::Read;
+use std::io::BufRead;
 
 use sunstar_meter as meter;
 
@@ -125,7 +125,7 @@ impl ConsumerGroup {
 
 /// Reads the state of a stream of `length` entries. `None` if a name is too long or the state exceeds `bytes_max`.
 pub(crate) fn read_stream_state(
-    input: &mut Input<impl Read>,
+    input: &mut Input<impl BufRead>,
     type_code: u8,
     length: u64,
     bytes_max: usize,
@@ -147,7 +147,7 @@ pub(crate) fn read_stream_state(
 }
 
 /// Skips a stream's consumer groups, counters and idempotent producers. Returns the number of consumer groups.
-pub(crate) fn skip_stream_state(input: &mut Input<impl Read>, code: u8) -> Result<u64, Error> {
+pub(crate) fn skip_stream_state(input: &mut Input<impl BufRead>, code: u8) -> Result<u64, Error> {
     const ID_LIST: LayoutField = Repeated(&[ID_LAYOUT]);
     let counters = if code == STREAM_V1 { 0 } else { 5 };
     let group: &[LayoutField] = match code {
@@ -171,7 +171,7 @@ struct Decoder<'a, R> {
     remaining_memory_bytes: Option<usize>,
 }
 
-impl<R: Read> Decoder<'_, R> {
+impl<R: BufRead> Decoder<'_, R> {
     fn read_group(&mut self) -> Result<ConsumerGroup, Error> {
         let (name, last_id) =
             (self.read_name()?, StreamId::new(self.input.read_len()?, self.input.read_len()?));

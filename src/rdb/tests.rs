@@ -20,6 +20,19 @@ fn read_items(mut bytes: &[u8]) -> Result<Vec<Item>, Error> {
     Ok(items)
 }
 
+#[test]
+fn a_file_reads_alike_through_a_buffer_of_any_size_and_nothing_behind_it_is_consumed() {
+    let file = &include_bytes!("fixtures/valkey-9.rdb")[..];
+    let (expected, longer) = (read_items(file).unwrap(), [file, b"rest"].concat());
+    for capacity in 1..100 {
+        let mut source = std::io::BufReader::with_capacity(capacity, &longer[..]);
+        let mut reader = Reader::new(&mut source).unwrap();
+        let items: Vec<_> = std::iter::from_fn(|| reader.next_item().unwrap()).collect();
+        assert!(items == expected, "{capacity}");
+        assert_eq!(std::io::read_to_string(source).unwrap(), "rest");
+    }
+}
+
 fn key_item(name: &str, value: Value, expiry_ms: Option<i64>) -> Item {
     Item::Key(Record { database: 0, key: Some(name.into()), value, expiry_ms })
 }
@@ -86,7 +99,7 @@ fn fragments_keep_their_databases_and_raise_the_version_of_their_file() {
         fragment.select_database(database);
         fragment.write_collection(b"k", &expiring_hash("1"), None).unwrap();
         let end = fragment.finish_fragment().unwrap();
-        file.append_fragment_bytes(&bytes).unwrap();
+        file.append_raw_bytes(&bytes).unwrap();
         file.end_fragment(end);
     }
     let file = file.finish_file().unwrap().into_inner();

@@ -1,7 +1,7 @@
 //! The types of values, and the layout of each of their encodings.
 
 use std::fmt;
-use std::io::Read;
+use std::io::BufRead;
 
 use crate::collection::{self, Collection};
 use crate::input::Input;
@@ -52,7 +52,7 @@ const EXPIRY_LAYOUT: LayoutField = FixedLengthBytes(8);
 const EXPIRING_FIELDS_LAYOUT: LayoutField = Repeated(&[Lengths(1), Text, Text]);
 
 pub(crate) fn read_value(
-    input: &mut Input<impl Read>,
+    input: &mut Input<impl BufRead>,
     code: u8,
     version: u16,
     size_max: usize,
@@ -97,7 +97,7 @@ fn skipped_type_layout(code: u8, version: u16) -> Option<(&'static str, &'static
 
 /// Skips `fields`. Every field takes at least a byte, so a corrupt count fails at the end of the input.
 pub(crate) fn skip_fields(
-    input: &mut Input<impl Read>,
+    input: &mut Input<impl BufRead>,
     fields: &[LayoutField],
 ) -> Result<(), Error> {
     fields.iter().try_for_each(|field| match *field {
@@ -109,7 +109,7 @@ pub(crate) fn skip_fields(
 }
 
 /// Skips a Redis 8.8 array: a count, an optional cursor, and each element's index, tag and value.
-fn skip_array(input: &mut Input<impl Read>) -> Result<Value, Error> {
+fn skip_array(input: &mut Input<impl BufRead>) -> Result<Value, Error> {
     let count = input.read_len()?;
     skip_fields(input, &[Repeated(&[Lengths(1)])])?;
     for _ in 0..count {
@@ -124,7 +124,7 @@ fn skip_array(input: &mut Input<impl Read>) -> Result<Value, Error> {
 }
 
 /// Skips the module metadata of the next key, and returns the `Unsupported` value to report for that key.
-pub(crate) fn skip_key_metadata(input: &mut Input<impl Read>) -> Result<Value, Error> {
+pub(crate) fn skip_key_metadata(input: &mut Input<impl BufRead>) -> Result<Value, Error> {
     for _ in 0..input.read_len()? {
         input.skip(4)?;
         skip_module_fields(input)?;
@@ -133,14 +133,14 @@ pub(crate) fn skip_key_metadata(input: &mut Input<impl Read>) -> Result<Value, E
 }
 
 /// Skips a module's data: its ID (nine 6-bit letters and a 10-bit version) and tagged fields. Returns the type name.
-pub(crate) fn skip_module(input: &mut Input<impl Read>) -> Result<TypeName, Error> {
+pub(crate) fn skip_module(input: &mut Input<impl BufRead>) -> Result<TypeName, Error> {
     const ID_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id = input.read_len()?;
     let name = (0..9).map(|at| char::from(ID_ALPHABET[(id >> (58 - 6 * at) & 63) as usize]));
     skip_module_fields(input).map(|()| TypeName(name.collect()))
 }
 
-fn skip_module_fields(input: &mut Input<impl Read>) -> Result<(), Error> {
+fn skip_module_fields(input: &mut Input<impl BufRead>) -> Result<(), Error> {
     loop {
         let field = match input.read_len()? {
             0 => return Ok(()),

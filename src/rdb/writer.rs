@@ -41,7 +41,7 @@ impl<W: Write> Writer<W> {
         }
     }
 
-    /// Begins a *fragment*: keys without a header, which another writer [appends](Self::append_fragment_bytes) to its file.
+    /// Begins a *fragment*: keys without a header, which another writer [appends](Self::append_raw_bytes) to its file.
     /// The first key needs [`Self::select_database`].
     pub fn fragment(sink: W) -> Self {
         let mut writer = Self { database: None, ..Self::new(sink) };
@@ -57,14 +57,6 @@ impl<W: Write> Writer<W> {
         self.out.flush_with(&[]);
         self.out.take_result()?;
         Ok(FragmentEnd { required_version_header: self.required_version_header })
-    }
-
-    /// Appends the next bytes of a fragment, whose last must be followed by [`Self::end_fragment`].
-    ///
-    /// # Errors
-    /// If the sink fails.
-    pub fn append_fragment_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.append_string_bytes(bytes)
     }
 
     /// Notes what the fragment that was just appended needs of the file.
@@ -123,17 +115,18 @@ impl<W: Write> Writer<W> {
         self.out.take_result()
     }
 
-    /// Begins a string of `length` bytes, which the caller must then supply through [`Self::append_string_bytes`].
+    /// Begins a string of `length` bytes, which the caller must then supply through [`Self::append_raw_bytes`].
     pub fn begin_string(&mut self, key: &[u8], length: usize, expiry_ms: Option<i64>) {
         self.begin_record(code::TYPE_STRING, key, expiry_ms);
         push_length(&mut self.out, length);
     }
 
-    /// Appends bytes to the string started by `begin_string`.
+    /// Appends the next bytes of the string that [`Self::begin_string`] has begun, or of a fragment, whose last must be
+    /// followed by [`Self::end_fragment`].
     ///
     /// # Errors
     /// If the sink fails.
-    pub fn append_string_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn append_raw_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.put(bytes);
         self.out.take_result()
     }

@@ -46,6 +46,20 @@ fn an_import_fails_if_the_target_evicts_its_keys() {
 }
 
 #[test]
+fn an_import_fails_if_its_last_write_makes_the_target_evict() {
+    let (cluster, mut redis) = start_for_redis();
+    assert_eq!(redis.ask("CONFIG SET maxmemory 5mb maxmemory-policy allkeys-lru"), "+OK");
+    let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));
+    for key in 0..3_000 {
+        file.write_string(key.to_string().as_bytes(), &[7; 1_000], None).unwrap();
+    }
+    (0..2_000).for_each(|_| list.push(&[], &[7; 1_000]));
+    file.write_collection(b"list", &list, None).unwrap();
+    let report = import(&cluster, &file.finish().unwrap(), &[]);
+    assert!(report["error"].to_string().contains("has evicted"), "{report}");
+}
+
+#[test]
 fn collections_and_keys_that_fill_several_batches_arrive_whole_and_in_order() {
     let (cluster, mut redis) = start_for_redis();
     let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));

@@ -10,10 +10,8 @@ use sunstar_store::collection::Collection;
 
 use super::failure::{Failure, Outcome, limit_error};
 
-/// The most elements that one command may copy, sort, combine or remove singly.
-pub const ELEMENTS_PER_COMMAND_MAX: usize = 4_000_000;
-
-/// The most bytes that they may have together.
+/// The limits on the elements, and their total bytes, that one command may copy, sort, combine or remove singly.
+const ELEMENTS_PER_COMMAND_MAX: usize = 4_000_000;
 const BYTES_PER_COMMAND_MAX: usize = 1 << 30;
 
 /// The most elements and bytes that one command may process before cluster version 4. Those versions have no

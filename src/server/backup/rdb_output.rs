@@ -148,7 +148,7 @@ impl RdbOutput<'_> {
         while let Some(encoder) = encoders.front() {
             match encoder.recv() {
                 Ok(Encoded::Chunk(bytes)) => {
-                    writer.append_fragment_bytes(&bytes).map_err(unwritable)?;
+                    writer.append_raw_bytes(&bytes).map_err(unwritable)?;
                 }
                 Ok(Encoded::TurnEnd(end, turn)) => {
                     check_room(self.file, self.reserved_bytes, 0)?;

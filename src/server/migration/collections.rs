@@ -13,6 +13,9 @@ use super::streams;
 /// The size at which a command is split, so that no single log entry stalls the target's core.
 const COMMAND_SPLIT_BYTES: usize = 256 << 10;
 
+/// The largest collection that is sent as one command. That takes a second or less, so even a slow target answers in time.
+const WHOLE_BYTES_MAX: usize = 32 << 20;
+
 pub(super) type EncodedCommandIter<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
 
 /// Returns the commands that replace a key, to be executed in order. A small collection needs only one.
@@ -33,10 +36,20 @@ pub(super) fn to_commands<'a>(
     )
 }
 
-/// Whether `value` would be sent as a `RESTORE`, which the target would refuse because a field or member is repeated.
+/// Returns a `RESTORE` for a collection that [`to_commands`] would split. The target builds it several times faster that way,
+/// but needs more memory meanwhile, and its group does nothing else.
+pub(super) fn whole_command(
+    key: &[u8],
+    value: &Collection,
+    expiry_ms: Option<i64>,
+) -> Option<Vec<u8>> {
+    let fits = (COMMAND_SPLIT_BYTES + 1..=WHOLE_BYTES_MAX).contains(&value.memory_bytes());
+    fits.then(|| restore_command(key, &payload::dump_collection(value), expiry_ms))
+}
+
+/// Whether a field or member of `value` is repeated, as only in a damaged file.
 pub(super) fn repeats_a_name(value: &Collection) -> bool {
-    let has_names = matches!(value.kind(), Type::Set | Type::Hash | Type::SortedSet);
-    if !has_names || value.memory_bytes() > COMMAND_SPLIT_BYTES {
+    if matches!(value.kind(), Type::List | Type::Stream) {
         return false;
     }
     let mut names = Set::with_capacity_and_hasher(value.elements().len(), <_>::default());

@@ -2,7 +2,7 @@
 
 use sunstar_base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use sunstar_cli::failure::Failure;
-use sunstar_rdb::{Collection, Item, Record, Value};
+use sunstar_rdb::{Collection, Decoding, Item, Record, Value};
 
 use super::collections::repeats_a_name;
 use super::options::DatabaseFilter;
@@ -18,14 +18,21 @@ pub(super) enum ImportAction {
 }
 
 impl DatabaseFilter {
-    pub(super) fn action_for_item(self, item: Item) -> Result<ImportAction, Failure> {
+    /// Checks the value too, unless the `decoding` is that of a file which has been checked.
+    pub(super) fn action_for_item(
+        self,
+        item: Item,
+        decoding: Decoding,
+    ) -> Result<ImportAction, Failure> {
         let (reason, name) = match item {
             Item::Key(Record { key: None, .. }) => {
                 (SkipReason::KeyTooLong, b"(too long to show)".to_vec())
             }
             Item::Key(Record { key: Some(key), database, value, expiry_ms }) => {
                 if let Some(database) = self.find(database) {
-                    if matches!(&value, Value::Collection(it) if repeats_a_name(it)) {
+                    if decoding == Decoding::Whole
+                        && matches!(&value, Value::Collection(it) if repeats_a_name(it))
+                    {
                         return Err(Failure::general(format!(
                             "the snapshot is damaged: {} has a field or member twice; save it again",
                             quote_key(&key)
@@ -98,7 +105,9 @@ mod tests {
             }
             let (key, value) = (Some(b"k".to_vec()), Value::Collection(collection));
             let item = Item::Key(Record { database: 0, key, value, expiry_ms: None });
-            DatabaseFilter(None).action_for_item(item).is_err_and(|it| it.text.contains("damaged"))
+            DatabaseFilter(None)
+                .action_for_item(item, Decoding::Whole)
+                .is_err_and(|it| it.text.contains("damaged"))
         };
         for kind in [Type::Hash, Type::Set, Type::SortedSet] {
             assert!(is_refused(kind, [b"a", b"b", b"a"]) && !is_refused(kind, [b"a", b"b", b"c"]));

@@ -178,7 +178,7 @@ pub(super) fn quote_key(name: &[u8]) -> String {
 
 /// Describes where and why reading a snapshot failed, with a remedy if one is known.
 pub(super) fn describe_rdb_error(
-    reader: &Reader<impl io::Read>,
+    reader: &Reader<impl io::BufRead>,
     error: &Error,
 ) -> (String, Option<String>) {
     let key = reader.failed_key().map(|it| quote_key(&it[..it.len().min(PRINTED_KEY_BYTES_MAX)]));

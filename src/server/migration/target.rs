@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::iter;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use sunstar_base::call::call_of;
 use sunstar_base::decimal::Decimal;
@@ -18,7 +19,7 @@ use sunstar_remote::connection;
 use super::collections::{self, EncodedCommandIter};
 use super::options::{DatabaseFilter, Options};
 use super::skipped::quote_key;
-use super::write_batch::{CommandKind, WriteBatch};
+use super::write_batch::{CommandKind, WriteBatch, write_failure};
 
 pub(super) struct KeyWrite {
     pub(super) database: u8,
@@ -44,6 +45,8 @@ pub(super) struct TargetCluster {
     /// Writes not yet submitted. Submitting each at once would start its timeout while the import waits for the source.
     batch: WriteBatch,
     spare_batch: WriteBatch,
+    /// Whether the target may have other clients, whom no long command should hold up.
+    is_in_use: bool,
     /// Whether the user may lack permissions for some keys or commands. `None` until the first permission check.
     is_user_restricted: Option<bool>,
     /// The keys and commands whose permissions have yet to be checked.
@@ -54,12 +57,26 @@ type Outcome = Result<(), Failure>;
 
 const PENDING_ACL_CHECKS_MAX: usize = 256;
 
+/// Many times as long as a node takes to propose an eviction, once it has too much data.
+const EVICTION_DELAY_MAX: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Counting {
+    Read,
+    /// The reply is stored, so it lists no slots.
+    ThroughLog,
+}
+
 impl TargetCluster {
     pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
         let access = connection::auth_and_tls().clone().with_cluster(options.cluster);
         let connect = || Client::connect_with(&options.target, client::Options::default(), &access);
         let client = (!options.dry_run).then(connect).transpose().map_err(Failure::no_response)?;
-        Ok(Self { client, ..Self::default() })
+        Ok(Self {
+            client,
+            is_in_use: options.merge || options.database.is_some(),
+            ..Self::default()
+        })
     }
 
     /// Fails, here or in [`Self::finish_acl_checks`], if the user lacks permission for `write`. Its commands are sent as
@@ -143,6 +160,13 @@ impl TargetCluster {
         if let (KeyContent::String(value), 0, None) = (content, database, expiry_ms) {
             return self.push_command(CommandKind::Put, key, value);
         }
+        if let KeyContent::Collection(value) = content
+            && !self.is_in_use
+            && let Some(call) = collections::whole_command(key, value, expiry_ms)
+            && self.try_write(database, key, call)?
+        {
+            return Ok(());
+        }
         let kinds = iter::once(CommandKind::Call).chain(iter::repeat(CommandKind::NextCall));
         write.commands().zip(kinds).try_for_each(|(mut call, kind)| {
             if database != 0 {
@@ -150,6 +174,21 @@ impl TargetCluster {
             }
             self.push_command(kind, key, &call)
         })
+    }
+
+    /// Sends one write at once. Returns false if the target has refused it, as for lack of memory.
+    fn try_write(&mut self, database: u8, key: &[u8], mut call: Vec<u8>) -> Result<bool, Failure> {
+        let Some(client) = self.client()? else { return Ok(true) };
+        if database != 0 {
+            call = Scope::of(database).around(&call);
+        }
+        let ticket = client.submit(Command::Call { key, call: &call, reads: false });
+        drop(call);
+        match ticket.map_err(ClientError::from).and_then(|ticket| client.wait(ticket)) {
+            Ok(answer) => Ok(!answer.value.starts_with(b"-")),
+            Err(ClientError::Command(_) | ClientError::Rejected(_)) => Ok(false),
+            Err(error) => Err(write_failure(key, error)),
+        }
     }
 
     /// Lends the client to another thread with each full batch, so that the next is read while the target works.
@@ -208,9 +247,20 @@ impl TargetCluster {
         }
     }
 
+    /// Waits until the target has evicted some keys, if the writes so far make it do so. It answers a write before that.
+    #[expect(clippy::disallowed_methods, reason = "no reply says that an eviction is due")]
+    pub(super) fn await_eviction(&mut self) {
+        thread::sleep(EVICTION_DELAY_MAX);
+        // A call in each group's log follows what its leader has proposed. A failure shows in the count that follows.
+        _ = self.count_keys_and_slots(0, Counting::ThroughLog);
+    }
+
     /// Returns the number of keys in `databases`, or `None` if they cannot be counted.
     pub(super) fn count_keys(&mut self, databases: DatabaseFilter) -> Option<u64> {
-        databases.databases().map(|it| self.count_keys_and_slots(it).ok().map(|it| it.0)).sum()
+        databases
+            .databases()
+            .map(|it| self.count_keys_and_slots(it, Counting::Read).ok().map(|it| it.0))
+            .sum()
     }
 
     /// Counts how many of the (database, key) pairs are definitely absent from the target.
@@ -241,16 +291,22 @@ impl TargetCluster {
     }
 
     fn occupied_slots(&mut self, database: u8) -> Result<Vec<Slot>, Failure> {
-        self.count_keys_and_slots(database).map(|it| it.1)
+        self.count_keys_and_slots(database, Counting::Read).map(|it| it.1)
     }
 
     /// Returns the number of keys in a database, and the slots that hold them.
-    fn count_keys_and_slots(&mut self, database: u8) -> Result<(u64, Vec<Slot>), Failure> {
+    fn count_keys_and_slots(
+        &mut self,
+        database: u8,
+        counting: Counting,
+    ) -> Result<(u64, Vec<Slot>), Failure> {
         let Some(client) = self.client()? else { return Ok((0, Vec::new())) };
-        let call = &Scope::of(database).around(&call_of(["COUNTSLOTS", &SLOT_COUNT.to_string()]));
+        let reads = counting == Counting::Read;
+        let listed = if reads { SLOT_COUNT } else { 0 };
+        let call = &Scope::of(database).around(&call_of(["COUNTSLOTS", &listed.to_string()]));
         let (mut next, mut keys, mut occupied) = (Some(Slot::default()), 0, Vec::new());
         while let Some(slot) = next {
-            let ticket = client.submit(Command::CallSlot { slot, call, reads: true });
+            let ticket = client.submit(Command::CallSlot { slot, call, reads });
             match await_reply(client, slot, ticket.map_err(Failure::general)?)? {
                 Reply::Array(ref parts)
                     if let [end, Reply::Integer(count), Reply::Array(held)] = &parts[..] =>

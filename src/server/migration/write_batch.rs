@@ -69,6 +69,6 @@ fn await_result(client: &mut Client, key: &[u8], ticket: Ticket) -> Result<(), F
     Ok(())
 }
 
-fn write_failure(key: &[u8], cause: impl Display) -> Failure {
+pub(super) fn write_failure(key: &[u8], cause: impl Display) -> Failure {
     Failure::general(format!("the import is incomplete; cannot write {}: {cause}", quote_key(key)))
 }

@@ -213,10 +213,10 @@ fn write_long_string(
         let disorder = || io::Error::new(ErrorKind::InvalidData, "blocks are out of order");
         let gap = offset.checked_sub(written).ok_or_else(disorder)?;
         for start in (0..gap).step_by(ZEROS.len()) {
-            writer.append_string_bytes(&ZEROS[..ZEROS.len().min(gap - start)])?;
+            writer.append_raw_bytes(&ZEROS[..ZEROS.len().min(gap - start)])?;
         }
         written = offset + bytes.len();
-        writer.append_string_bytes(bytes)
+        writer.append_raw_bytes(bytes)
     };
     parts(&mut |part| {
         StringPart::parse_trusted(part)

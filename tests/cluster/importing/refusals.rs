@@ -1,5 +1,6 @@
 //! Tests that an import does not flush a target which cannot accept the source's keys.
 
+use sunstar::client::Reply;
 use sunstar::rdb::{Collection, Type, Writer};
 
 use super::{import, start_for_redis};
@@ -67,5 +68,18 @@ fn a_target_with_the_wrong_port_is_named() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(said.contains(&format!("wrong port: {address} is {port}")), "{said}");
         assert_eq!(output.status.code(), Some(3));
+    }
+}
+
+#[test]
+fn a_collection_that_lacks_the_memory_to_arrive_in_one_piece_arrives_in_several() {
+    let (cluster, mut client) = start_native(ONE, &["--memory", "64MiB"]);
+    let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));
+    (0..30_000).for_each(|_| list.push(b"", &[7; 1_000]));
+    file.write_collection(b"list", &list, Some(1 << 42)).expect("room");
+    let report = import(&cluster, &file.finish().expect("room"), &[]);
+    assert!(report["error"].is_null(), "{report}");
+    for (name, number) in [(&b"LLEN"[..], 30_000), (b"PEXPIRETIME", 1 << 42)] {
+        assert_eq!(client.query(b"list", &[name, b"list"]).unwrap().value, Reply::Integer(number));
     }
 }

@@ -49,8 +49,16 @@ use source_files::SourceFiles;
 /// may be ahead, so they may simply have expired.
 const EXPIRY_MARGIN_MS: i64 = 60_000;
 
-/// The first pass over a source, which changes nothing.
-const CHECKING: &str = "checking";
+/// A pass over a source. The first checks it, and changes nothing.
+#[derive(Clone, Copy)]
+struct Pass {
+    activity: &'static str,
+    decoding: Decoding,
+}
+
+const CHECKING: Pass = Pass { activity: "checking", decoding: Decoding::Whole };
+const IMPORTING: Pass = Pass { activity: "importing", decoding: Decoding::KeepPacked };
+const COMPARING: Pass = Pass { activity: "comparing", decoding: Decoding::KeepPacked };
 
 pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failure> {
     let database_filter = DatabaseFilter(options.database);
@@ -96,7 +104,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     }
     let expected = target.count_keys(database_filter).map(|before| before + report.imported_keys);
     for source in &sources {
-        source.for_each_action("importing", database_filter, &mut report.progress, |selected| {
+        source.for_each_action(IMPORTING, database_filter, &mut report.progress, |selected| {
             match selected {
                 ImportAction::Write(write) if !has_expired(&write, now) => target.push(&write),
                 _ => Ok(()),
@@ -104,6 +112,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
         })?;
         target.flush()?;
     }
+    target.await_eviction();
     // Too few keys in the target need not mean eviction: some may have expired or overwritten others. So check each key.
     if expected
         .zip(target.count_keys(database_filter))
@@ -123,7 +132,7 @@ fn check_nothing_evicted(
 ) -> Result<(), Failure> {
     let (mut keys, mut bytes, mut absent) = (Vec::new(), 0, 0);
     for source in sources {
-        source.for_each_action("comparing", database_filter, progress, |selected| {
+        source.for_each_action(COMPARING, database_filter, progress, |selected| {
             let ImportAction::Write(write) = selected else { return Ok(()) };
             let may_be_gone = match &write.content {
                 KeyContent::Deleted => true,
@@ -188,20 +197,18 @@ impl FileSource {
 
     fn for_each_action(
         &self,
-        activity: &str,
+        Pass { activity, decoding }: Pass,
         database_filter: DatabaseFilter,
         progress: &mut ProgressPrinter,
         mut visit: impl FnMut(ImportAction) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         if let Some(part) = &self.snapshot {
-            let decoding =
-                if activity == CHECKING { Decoding::Whole } else { Decoding::KeepPacked };
             let info = part.read_snapshot(activity, decoding, progress, |item| {
                 let item = match &self.aof_replay {
                     Some(replay) => replay.keep_if_not_replayed(item),
                     None => Some(item),
                 };
-                item.map_or(Ok(()), |item| visit(database_filter.action_for_item(item)?))
+                item.map_or(Ok(()), |item| visit(database_filter.action_for_item(item, decoding)?))
             })?;
             if info.commands_offset.is_some() && !part.may_have_commands() {
                 return Err(part.error(source_files::UNEXPECTED_COMMANDS_ERROR));

@@ -13,7 +13,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::database_of;
 use sunstar_cli::failure::Failure;
 use sunstar_commands::Id;
-use sunstar_rdb::{Item, Record, Value};
+use sunstar_rdb::{Decoding, Item, Record, Value};
 
 use super::commands::Argv;
 use super::replay_machine::{ReplayError, ReplayMachine};
@@ -167,7 +167,7 @@ impl AofReplay {
                 let name = record.key.unwrap_or_default();
                 return visit(ImportAction::Skip(SkippedItem { reason, name }));
             }
-            visit(selection.action_for_item(Item::Key(record))?)
+            visit(selection.action_for_item(Item::Key(record), Decoding::Whole)?)
         })
     }
 

@@ -36,7 +36,8 @@ fn replay_log(base: &[Item], log: &str) -> String {
     }
     log.split("; ").for_each(|line| replay.run_command(split_words(line), &mut skipped).unwrap());
     let untouched = base.iter().filter_map(|item| replay.keep_if_not_replayed(item.clone()));
-    let selected = untouched.map(|item| ALL_DATABASES.action_for_item(item).unwrap());
+    let selected = untouched
+        .map(|item| ALL_DATABASES.action_for_item(item, sunstar_rdb::Decoding::Whole).unwrap());
     let mut found: Vec<_> = selected.map(describe_action).collect();
     let keep = |selected| {
         found.push(describe_action(selected));

@@ -356,7 +356,7 @@ impl Follower<'_> {
             self.progress_reported_at = self.idle_since;
             self.enter_phase(pass.phase());
         }
-        let skip = match self.import_job.databases.action_for_item(item)? {
+        let skip = match self.import_job.databases.action_for_item(item, Decoding::Whole)? {
             ImportAction::Write(write) if self.owns_key(&write.key) => {
                 self.status.keys += 1;
                 return if pass == CheckOrWriteMode::Checking {

@@ -1,6 +1,6 @@
 //! The replica's side of Redis' replication protocol.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, Read, Write};
 use std::time::Duration;
 
 use sunstar_cli::failure::Failure;
@@ -122,7 +122,7 @@ impl ReplicationLink {
 
 /// Passes each snapshot item to `visit`. Returns the snapshot's length and the database in which the stream starts.
 pub(super) fn read_items(
-    input: impl Read,
+    input: impl BufRead,
     decoding: Decoding,
     mut visit: impl FnMut(Item) -> LiveResult<()>,
 ) -> LiveResult<(u64, u64)> {
@@ -151,11 +151,32 @@ struct Tee<R, W> {
     write_error: Option<io::Error>,
 }
 
-impl<R: Read, W: Write> Read for Tee<R, W> {
+impl<R: BufRead, W: Write> Read for Tee<R, W> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.input.read(buffer)?;
-        self.write_error = self.copy_writer.write_all(&buffer[..count]).err();
-        if self.write_error.is_some() { Err(io::ErrorKind::Other.into()) } else { Ok(count) }
+        let count = self.fill_buf()?.read(buffer)?;
+        self.consume(count);
+        Ok(count)
+    }
+}
+
+impl<R: BufRead, W: Write> BufRead for Tee<R, W> {
+    #[inline]
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.write_error.is_some() {
+            Err(io::ErrorKind::Other.into())
+        } else {
+            self.input.fill_buf()
+        }
+    }
+
+    fn consume(&mut self, count: usize) {
+        if count > 0 && self.write_error.is_none() {
+            // These bytes are buffered, so nothing is read.
+            let copied =
+                self.input.fill_buf().and_then(|it| self.copy_writer.write_all(&it[..count]));
+            self.write_error = copied.err();
+        }
+        self.input.consume(count);
     }
 }
 
