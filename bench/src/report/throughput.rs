@@ -81,7 +81,7 @@ pub(super) fn by_groups(rig: &Rig, layout: Layout) -> Result<Findings, BenchErro
 fn legend(rig: &Rig, keys: u64) -> String {
     let (rounds, seconds, keys) = (rig.options.rounds, rig.options.seconds, figure(to_f64(keys)));
     format!(
-        "Thousands of commands per second, with the servers' CPU µs per command in parentheses.\n\
+        "Thousands a second (CPU µs).\n\
          Medians of {rounds} × {seconds} s on {keys} keys."
     )
 }
