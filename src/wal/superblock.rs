@@ -33,8 +33,6 @@ pub struct Superblock {
     pub generation: u32,
     /// The random seed for the checksum salts of all cores' log segments. It applies to the logs of this `generation`.
     pub segment_salt_seed: u64,
-    /// The version of the rule that assigns groups to cores: [`Superblock::CORE_MAPPING_VERSION`] or older.
-    pub core_mapping_version: u8,
     /// Whether the directory was made in a closed cluster, so that peers must prove a secret before it has a table of users.
     pub is_born_closed: bool,
 }
@@ -78,10 +76,6 @@ pub enum SuperblockCopyState {
 }
 
 impl Superblock {
-    /// The version of the rule that assigns Raft logs to cores. In version 1, each log (lane) of a multi-leader group
-    /// has its own core. In version 0, all use their group's core and have no snapshots.
-    pub const CORE_MAPPING_VERSION: u8 = 1;
-
     /// The block to write into `slot`, 0 or 1: the one that does not hold the newest sequence.
     ///
     /// # Panics
@@ -100,7 +94,7 @@ impl Superblock {
         put_at(&mut bytes, AT_CORE_COUNT, &self.core_count.to_le_bytes());
         put_at(&mut bytes, AT_GENERATION, &self.generation.to_le_bytes());
         put_at(&mut bytes, AT_SALT_SEED, &self.segment_salt_seed.to_le_bytes());
-        (bytes[AT_COPY_NUMBER], bytes[AT_CORE_MAPPING_VERSION]) = (slot, self.core_mapping_version);
+        (bytes[AT_COPY_NUMBER], bytes[AT_CORE_MAPPING]) = (slot, CORE_MAPPING);
         bytes[AT_BORN_CLOSED] = self.is_born_closed.into();
         let crc = crc32c(&bytes[CRC_INPUT_START..]);
         put_at(&mut bytes, AT_CRC, &crc.to_le_bytes());
@@ -160,7 +154,7 @@ impl Superblock {
         if found != expected {
             return Err(SuperblockError::UnknownVersion { found, expected });
         }
-        Ok(Some(Self {
+        Ok((bytes[AT_CORE_MAPPING] == CORE_MAPPING).then(|| Self {
             sequence: u64_at(bytes, AT_SEQUENCE),
             cluster: ClusterId(u64_at(bytes, AT_CLUSTER)),
             node: NodeId(u64_at(bytes, AT_NODE)),
@@ -170,7 +164,6 @@ impl Superblock {
             core_count: u16_at(bytes, AT_CORE_COUNT),
             generation: u32_at(bytes, AT_GENERATION),
             segment_salt_seed: u64_at(bytes, AT_SALT_SEED),
-            core_mapping_version: bytes[AT_CORE_MAPPING_VERSION],
             is_born_closed: bytes[AT_BORN_CLOSED] != 0,
         }))
     }
@@ -189,6 +182,8 @@ impl Superblock {
 const COPY_COUNT: usize = 2;
 const MAGIC: &[u8; 8] = b"SUNSTSUP";
 const VERSION: u32 = 1;
+/// The rule that assigns logs to cores. Every release has this one.
+const CORE_MAPPING: u8 = 1;
 
 const AT_MAGIC: usize = 0;
 const AT_CRC: usize = 8;
@@ -203,7 +198,7 @@ const AT_SEGMENT_BYTES: usize = 48;
 const AT_INITIAL_GROUP_COUNT: usize = 56;
 const AT_CORE_COUNT: usize = 60;
 const AT_COPY_NUMBER: usize = 62;
-const AT_CORE_MAPPING_VERSION: usize = 63;
+const AT_CORE_MAPPING: usize = 63;
 const AT_GENERATION: usize = 64;
 const AT_BORN_CLOSED: usize = 68;
 const AT_SALT_SEED: usize = 72;
@@ -223,7 +218,6 @@ mod tests {
             segment_bytes: 64 << 20,
             generation: 5,
             segment_salt_seed: 0xA1B2_C3D4_E5F6_0718,
-            core_mapping_version: Superblock::CORE_MAPPING_VERSION,
             is_born_closed: true,
         }
     }

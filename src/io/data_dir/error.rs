@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use sunstar_base::{ClusterId, CoreId, GroupId, NodeId};
+use sunstar_base::{ClusterId, CoreId, NodeId};
 use sunstar_reactor::RecoverError;
 use sunstar_reactor::map_bytes::MapBytesError;
 use sunstar_wal::{LogError, MapFileError, SuperblockError};
@@ -59,18 +59,6 @@ pub enum DataDirError {
         path: PathBuf,
         /// What is wrong with the superblock.
         source: SuperblockError,
-    },
-    /// The directory was written by an earlier release, which stored all lanes (parallel Raft logs) of a group on one core.
-    #[error(
-        "the data directory `{}` was written when all lanes of a group were kept on one core, and has some of \
-         {group}: start the version that wrote it, have {group} give its slots away (`sunstar ctl leave {group} \
-         --wait`, `sunstar ctl forget {group}`), and come back", path.display()
-    )]
-    LegacyLaneLayout {
-        /// The data directory.
-        path: PathBuf,
-        /// The group that has several lanes (parallel Raft logs).
-        group: GroupId,
     },
     /// The directory holds another cluster's data.
     #[error(

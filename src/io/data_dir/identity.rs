@@ -249,7 +249,6 @@ fn format_data_dir(config: &NodeConfig) -> Result<Superblock, DataDirError> {
         segment_bytes: config.segment_bytes,
         generation: layout.generation(),
         segment_salt_seed: random_nonzero(),
-        core_mapping_version: Superblock::CORE_MAPPING_VERSION,
         is_born_closed: config.is_born_closed(),
     };
     write_superblock(&config.data_dir, superblock)

@@ -46,15 +46,6 @@ pub(crate) fn migrate_layout(
     mut data_dir: DataDir,
     progress: &RecoveryProgress,
 ) -> Result<DataDir, LoadError> {
-    if data_dir.superblock().core_mapping_version != Superblock::CORE_MAPPING_VERSION {
-        if let Some(lane) = config.shard_map.lanes.first() {
-            let (path, group) = (data_dir.path().into(), lane.id.base());
-            return Err(DataDirError::LegacyLaneLayout { path, group }.into());
-        }
-        let core_mapping_version = Superblock::CORE_MAPPING_VERSION;
-        data_dir
-            .commit_new_superblock(Superblock { core_mapping_version, ..data_dir.superblock() })?;
-    }
     if dir_layout_matches_config(config, &data_dir) {
         return Ok(data_dir);
     }

@@ -76,7 +76,6 @@ fn sample_superblock() -> Vec<u8> {
         segment_bytes: SEGMENT_BYTES as u64,
         generation: 0,
         segment_salt_seed: LOG_RANDOM_SEED,
-        core_mapping_version: Superblock::CORE_MAPPING_VERSION,
         is_born_closed: false,
     };
     [old.encode(0), Superblock { sequence: 2, ..old }.encode(1)].concat()

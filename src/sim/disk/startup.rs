@@ -172,7 +172,6 @@ impl Disk {
             segment_bytes: settings.segment_bytes,
             generation: 0,
             segment_salt_seed,
-            core_mapping_version: Superblock::CORE_MAPPING_VERSION,
             is_born_closed: false,
         })
     }

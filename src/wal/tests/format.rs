@@ -52,7 +52,6 @@ fn the_superblock_matches_its_golden_file() {
         segment_bytes: 64 << 20,
         generation: 5,
         segment_salt_seed: 0x2122_2324_2526_2728,
-        core_mapping_version: Superblock::CORE_MAPPING_VERSION,
         is_born_closed: false,
     };
     let new = Superblock { sequence: 5, core_count: 4, ..old };

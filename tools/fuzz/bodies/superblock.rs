@@ -50,7 +50,6 @@ fn superblock(sequence: u64) -> Superblock {
         segment_bytes: 64 << 20,
         generation: 0,
         segment_salt_seed: 9,
-        core_mapping_version: Superblock::CORE_MAPPING_VERSION,
         is_born_closed: false,
     }
 }

@@ -289,37 +289,6 @@ fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
     assert_eq!(loss_of(incoming), Some((votes, true)), "nothing says that it had come");
 }
 
-/// An earlier release kept all Raft logs (lanes) of a multi-leader group on one core, without snapshots of them.
-#[test]
-fn legacy_layout_is_rejected_only_if_it_has_lanes() {
-    let directory = populated_dir(2);
-    let config = test_config(directory.path(), 2);
-    let mut data_dir = DataDir::open(&config).expect("ours");
-    let earlier = Superblock { core_mapping_version: 0, ..data_dir.superblock() };
-    data_dir.commit_new_superblock(earlier).expect("written");
-
-    let mut with_lanes = config.clone();
-    let mut parts = config.shard_map.to_parts();
-    let (me, other) = (config.node, NodeId(2));
-    parts.nodes.push(node_info(other.0, "127.0.0.1:3", "127.0.0.1:4"));
-    let group = GroupId(GROUP_COUNT + 3);
-    for (lane, leader) in [(0, me), (1, other)] {
-        parts.groups.push(GroupInfo::new(group.with_lane(lane), vec![me, other], leader, 1));
-    }
-    with_lanes.shard_map = ShardMap::from_parts(parts).expect("sound");
-    let error =
-        migrate_layout(&with_lanes, data_dir, &RecoveryProgress::default()).expect_err("refused");
-    assert!(error.to_string().contains(&format!("sunstar ctl leave {group}")), "{error}");
-
-    let data_dir = DataDir::open(&config).expect("ours");
-    assert_eq!(data_dir.superblock().core_mapping_version, 0, "as it was");
-    let data_dir =
-        migrate_layout(&config, data_dir, &RecoveryProgress::default()).expect("it has no lanes");
-    assert_eq!(data_dir.superblock().core_mapping_version, Superblock::CORE_MAPPING_VERSION);
-    drop(data_dir);
-    start_and_verify(directory.path(), 2);
-}
-
 /// The superblock is restored from a copy made before the core count last changed.
 #[test]
 fn restoring_an_outdated_superblock_deletes_no_data() {
