@@ -73,7 +73,7 @@ fn a_target_with_the_wrong_port_is_named() {
 
 #[test]
 fn a_collection_that_lacks_the_memory_to_arrive_in_one_piece_arrives_in_several() {
-    let (cluster, mut client) = start_native(ONE, &["--memory", "64MiB"]);
+    let (cluster, mut client) = start_native(ONE, &["--memory=64MiB"]);
     let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));
     (0..30_000).for_each(|_| list.push(b"", &[7; 1_000]));
     file.write_collection(b"list", &list, Some(1 << 42)).expect("room");
