@@ -126,6 +126,9 @@ def seconds(options, folder):
     boot = time.time() - time.monotonic()
     begun, ended = record_history(options, history, backup, keys)
     cuts = set()
+    records = map(json.loads, history.read_text(encoding="ascii").splitlines())
+    names = sorted({record["key"] for record in records if "key" in record})
+    check(len(names) == keys, f"the history has the keys {names}")
     with target_cluster(options) as target, open(history, "a", encoding="ascii") as out:
         for second in random.sample(range(int(begun) + 1, int(ended)), options.seconds):
             at = datetime.datetime.fromtimestamp(second, datetime.timezone.utc).isoformat()
@@ -133,10 +136,10 @@ def seconds(options, folder):
             check(moment <= second, f"a cut after {at} was restored")
             cuts.add(moment)
             values, micros = dict(target.pairs()), int((moment - boot) * 1e6)
-            for key in (f"load-{number:011}" for number in range(keys)):
+            for key in names:
                 # The margin covers the conversion between the two clocks.
                 read = {"client": 999, "op": "get", "key": key, "from": micros - 50, "to": micros + 50}
-                value = values.pop(key.encode(), None)
+                value = values.pop(urllib.parse.unquote_to_bytes(key), None)
                 found = {"outcome": "ok", "read": urllib.parse.quote(value)} if value else {"outcome": "not_found"}
                 print(json.dumps(read | found), file=out)
             check(not values, f"keys that nobody wrote: {values}")
