@@ -16,7 +16,7 @@ use sunstar_testbed::{Cluster, Process, wait_until};
 use crate::support::importing::{
     LIBRARY, array, bulk, commands, export, import, import_from, snapshot, start_for_redis,
 };
-use crate::support::{ONE, connect, testbed};
+use crate::support::{ONE, connect, start_redis, testbed};
 
 /// Starts a live import, and waits until it has caught up. Returns its process, and a function that reads its log.
 fn follow(cluster: &Cluster, source: SocketAddr, flag: &str) -> (Process, impl Fn() -> String) {
@@ -47,13 +47,13 @@ fn an_import_fails_if_the_target_evicts_its_keys() {
 
 #[test]
 fn an_import_fails_if_its_last_write_makes_the_target_evict() {
-    let (cluster, mut redis) = start_for_redis();
-    assert_eq!(redis.ask("CONFIG SET maxmemory 5mb maxmemory-policy allkeys-lru"), "+OK");
+    let (cluster, mut redis) = start_redis(ONE, &["--resp-forward", "--memory=64MiB"]);
+    assert_eq!(redis.ask("CONFIG SET maxmemory-policy allkeys-lru"), "+OK");
     let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));
-    for key in 0..3_000 {
+    for key in 0..26_000 {
         file.write_string(key.to_string().as_bytes(), &[7; 1_000], None).unwrap();
     }
-    (0..2_000).for_each(|_| list.push(&[], &[7; 1_000]));
+    (0..30_000).for_each(|_| list.push(&[], &[7; 1_000]));
     file.write_collection(b"list", &list, None).unwrap();
     let report = import(&cluster, &file.finish().unwrap(), &[]);
     assert!(report["error"].to_string().contains("has evicted"), "{report}");

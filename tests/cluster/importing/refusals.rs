@@ -72,7 +72,7 @@ fn a_target_with_the_wrong_port_is_named() {
 }
 
 #[test]
-fn a_collection_that_lacks_the_memory_to_arrive_in_one_piece_arrives_in_several() {
+fn a_collection_of_half_the_nodes_memory_is_not_refused_for_its_copies() {
     let (cluster, mut client) = start_native(ONE, &["--memory=64MiB"]);
     let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));
     (0..30_000).for_each(|_| list.push(b"", &[7; 1_000]));
