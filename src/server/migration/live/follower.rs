@@ -100,6 +100,11 @@ impl CheckOrWriteMode {
     fn phase(self) -> ImportPhase {
         if self == Self::Checking { ImportPhase::Checking } else { ImportPhase::Copying }
     }
+
+    /// A pass that only writes reads a snapshot which has been checked.
+    fn decoding(self) -> Decoding {
+        if self == Self::Writing { Decoding::KeepPacked } else { Decoding::Whole }
+    }
 }
 
 pub(super) struct Follower<'a> {
@@ -305,7 +310,7 @@ impl Follower<'_> {
             let snapshot = self.spool_and_validate(link)?;
             self.target.clear(&self.shard.slots, self.import_job.databases.databases())?;
             self.status.keys = 0;
-            read_items(snapshot, Decoding::KeepPacked, |item| {
+            read_items(snapshot, CheckOrWriteMode::Writing.decoding(), |item| {
                 self.send_keepalive(link);
                 self.handle_snapshot_item(item, CheckOrWriteMode::Writing)
             })?;
@@ -356,7 +361,7 @@ impl Follower<'_> {
             self.progress_reported_at = self.idle_since;
             self.enter_phase(pass.phase());
         }
-        let skip = match self.import_job.databases.action_for_item(item, Decoding::Whole)? {
+        let skip = match self.import_job.databases.action_for_item(item, pass.decoding())? {
             ImportAction::Write(write) if self.owns_key(&write.key) => {
                 self.status.keys += 1;
                 return if pass == CheckOrWriteMode::Checking {
