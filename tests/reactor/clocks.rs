@@ -1,8 +1,10 @@
 //! Tests TTLs under wrong clocks: log time counts elapsed time, and is never set from a wall clock.
 
-use sunstar::base::{AlignedBuf, Bytes, Index, NodeId, PeerCore, Slot, Term, WallTime};
+use sunstar::base::call::call_of;
+use sunstar::base::{AlignedBuf, Bytes, Index, Micros, NodeId, PeerCore, Slot, Term, WallTime};
 use sunstar::raft::{Entry, EntryKind, MessageBody};
 use sunstar::reactor::{Input, PlacementOperation};
+use sunstar::wire::client::OperationKind;
 use sunstar::wire::peer::PeerBatchBuilder;
 
 use super::client::{Client, key_of};
@@ -226,4 +228,58 @@ fn a_date_that_is_outdated_when_it_is_applied_is_corrected() {
     cluster.set_wall(leader, 0);
     cluster.run_rounds(100);
     assert_dates(&mut cluster, &mut client, 0);
+}
+
+/// Runs `event` while each message between the nodes takes 330 ms. Asserts that a key's date of expiry stays the same,
+/// also once the messages are quick again.
+fn assert_date_survives(seed: u64, event: impl FnOnce(&mut Cluster)) {
+    const DATE_MS: &str = "4102444800000";
+    let mut cluster = Cluster::new(3, 1, 4 << 20, seed);
+    cluster.election_timeout = Micros::from_secs(2);
+    cluster.restart_all();
+    let (mut cluster, mut client, key) = cluster.led_within(ROUNDS, 1).with_client();
+    call(&mut cluster, &mut client, &["SET", &key, "v", "PXAT", DATE_MS]);
+    cluster.run_rounds(100);
+    cluster.link_delay = Micros::from_millis(330);
+    event(&mut cluster);
+    cluster.await_leader(5 * ROUNDS, G1);
+    for _ in 0..3 {
+        cluster.run_rounds(2_000);
+        let leader = cluster.await_leader(ROUNDS, G1);
+        let call = call_of(["PEXPIRETIME", &key]);
+        let sent = client.send_write(&mut cluster, leader, OperationKind::Call, &key, &call);
+        let (_, date) = &Client::answer(&mut cluster, sent, ROUNDS).unwrap().answers[0];
+        assert_eq!(String::from_utf8_lossy(date), format!(":{DATE_MS}\r\n"), "seed {seed}");
+        cluster.link_delay = Micros(0);
+        // A clock that is set, however little, makes the leader compare the date anew.
+        for node in cluster.ids().into_iter().filter(|&it| cluster.is_up(it)).collect::<Vec<_>>() {
+            cluster.set_wall(node, 1);
+        }
+    }
+}
+
+#[test]
+fn slow_messages_at_a_start_of_all_shift_no_date() {
+    (30..34).for_each(|seed| assert_date_survives(seed, Cluster::restart_all));
+}
+
+#[test]
+fn a_slow_election_shifts_no_date() {
+    for seed in 34..38 {
+        assert_date_survives(seed, |cluster| _ = cluster.crash_leader(G1));
+    }
+}
+
+#[test]
+fn a_handover_shifts_no_date_although_the_new_leader_has_heard_of_the_time_late() {
+    for seed in 38..42 {
+        assert_date_survives(seed, |cluster| {
+            cluster.restart_all();
+            let leader = cluster.await_leader(ROUNDS, G1);
+            cluster.run_rounds(3_000);
+            cluster.link_delay = Micros(0);
+            cluster.hand_over(leader);
+            cluster.run_until(ROUNDS, |it| it.leader(G1).is_some_and(|it| it != leader));
+        });
+    }
 }

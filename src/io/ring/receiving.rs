@@ -197,6 +197,9 @@ impl CoreLoop {
             }
             Role::LinkIn(from) => {
                 check_is_peer_batch_frame(frame)?;
+                // The frame may be younger than this turn, if the thread was held up. Its clock readings would then
+                // seem to be ahead by that long.
+                self.now = self.node.clock.now();
                 self.step(Input::PeerFrame { from, frame: frame.bytes });
             }
             Role::ClientGreeting => self.handle_client_hello(token, frame, rest)?,

@@ -11,15 +11,17 @@
 //!
 //! - A restarted replica knows its last timestamp, but not how old that is. The leader's first message *synchronises* it.
 //! - Votes carry the voters' log times. A new leader takes the lower median, so that one faulty clock is outvoted.
+//! - A reading arrives late, by at most the duration of the election. Within that margin a voter's clock counts as equal
+//!   to the new leader's. Otherwise a slow election would set log time back, and shift every key's date of expiry.
 //! - If all members have restarted, none knows the length of the outage. The leader then uses the lower median of their
 //!   wall clocks once, less the known offset between wall time and log time. Expiring keys late is safer than early.
 //! - A follower that is behind its leader catches up at once. One that is ahead slews back slowly, because the
 //!   leader's message may only have been delayed.
-//! - Log time continues from the last entry's timestamp if that is later. A leader of the first release stamps
-//!   entries with its wall clock.
+//! - Log time continues from the last entry's timestamp if that is later. In a log of the first release, that is
+//!   its leader's wall clock.
 //! - After an outage, the other lanes take their time from the first lane, with each command.
 
-use sunstar_base::{NodeId, Term, Time, WallTime};
+use sunstar_base::{Micros, NodeId, Term, Time, WallTime};
 
 /// A follower corrects its log clock backwards by at most the elapsed time over this, far more than hardware drifts.
 const BACKWARD_CORRECTION_DIVISOR: u64 = 200;
@@ -34,6 +36,10 @@ pub struct LogClock {
     pub has_counted: bool,
     /// The other members' clocks for timestamping log entries, as they reported them while no leader was known.
     peer_clocks: Vec<(NodeId, Self)>,
+    /// The latest term in which this replica asked for votes, and when it first did.
+    campaign: (Term, Time),
+    /// How long the election of the term `led` took. Its votes, and their clock readings, were in transit no longer.
+    election_time: Micros,
     /// The latest term in which this replica became leader.
     pub led: Term,
     /// The latest timestamp seen in the log.
@@ -85,22 +91,45 @@ impl LogClock {
             .push((from, Self { base_log_time: time, base_local_time: now, ..Self::default() }));
     }
 
-    /// Sets the clock when this replica becomes leader. `walls` returns the members' wall-clock times.
-    pub fn lead(&mut self, now: Time, term: Term, walls: impl FnOnce() -> Vec<WallTime>) {
+    /// Records that this replica asks for votes in `term`.
+    pub fn campaign(&mut self, now: Time, term: Term) {
+        if self.campaign.0 != term {
+            self.campaign = (term, now);
+        }
+    }
+
+    /// Sets the clock when this replica becomes leader. `walls` returns its own wall-clock time and all voters', both
+    /// as log time.
+    pub fn lead(
+        &mut self,
+        now: Time,
+        term: Term,
+        walls: impl FnOnce() -> Option<(WallTime, Vec<WallTime>)>,
+    ) {
+        let (asked_in, asked_at) = self.campaign;
+        self.election_time = if asked_in == term { now.since(asked_at) } else { Micros(0) };
         self.led = term;
         let mut times: Vec<WallTime> =
             self.peer_clocks.drain(..).map(|(_, clock)| clock.read(now)).collect();
         let own = self.read(now);
+        let median = |times: Vec<WallTime>, own| {
+            lower_middle(times.into_iter().map(|time| self.allow_for_transit(time, own)).collect())
+        };
         let time = if self.has_counted {
             times.push(own);
-            lower_middle(times)
+            median(times, own)
         } else {
-            let others = lower_middle(times).or_else(|| lower_middle(walls()));
+            let (wall, walls) = walls().unwrap_or((own, Vec::new()));
             // This replica's log clock did not advance while its process was down, so it is only a lower bound.
-            others.map(|time| time.max(own))
+            median(times, wall).or_else(|| median(walls, wall)).map(|time| time.max(own))
         };
         (self.base_log_time, self.base_local_time) = (time.unwrap_or(own), now);
         self.has_counted = true;
+    }
+
+    /// Returns the time nearest to this leader's `own` that a voter's clock can show, given its late `reading`.
+    pub fn allow_for_transit(&self, reading: WallTime, own: WallTime) -> WallTime {
+        own.clamp(reading, WallTime(reading.0.saturating_add(self.election_time.0)))
     }
 }
 

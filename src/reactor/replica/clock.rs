@@ -20,10 +20,11 @@ impl Replica {
             let (raft, machine) = (&self.raft, &self.machine);
             let walls = || {
                 let ahead = logged_wall_clock_offset(raft, machine);
+                let to_log_time = |wall: WallTime| WallTime(wall.0.saturating_sub_signed(ahead));
                 let voters = configuration.voters.iter().chain(&configuration.outgoing);
                 let walls = voters.filter_map(|&voter| core.wall_clock_of(voter, now));
-                let walls = walls.map(|wall| WallTime(wall.0.saturating_sub_signed(ahead)));
-                if has_state { walls.collect() } else { Vec::new() }
+                let own = to_log_time(core.config.clock(now));
+                has_state.then(|| (own, walls.map(to_log_time).collect()))
             };
             self.clock_state.log_clock.lead(now, term, walls);
             // Advance the new leader's clock to at least the last entry's timestamp, so that time never goes backwards.
@@ -53,6 +54,9 @@ impl Replica {
             return;
         }
         core.peers.send(self.group, message);
+        if matches!(message.body, MessageBody::Vote { .. }) {
+            self.clock_state.log_clock.campaign(now, message.term);
+        }
         if message_has_sender_clocks(&message.body) {
             let time = self.log_time(core, now);
             let log_time = self.clock_state.log_clock.has_counted.then_some(time);
@@ -78,6 +82,7 @@ fn message_has_sender_clocks(body: &MessageBody) -> bool {
         | MessageBody::PreVoteResponse { .. }
         | MessageBody::Vote { .. }
         | MessageBody::VoteResponse { .. }
+        | MessageBody::TimeoutNow
         | MessageBody::Survey { .. }
         | MessageBody::SurveyResponse { .. } => true,
         _ => false,

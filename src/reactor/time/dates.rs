@@ -8,16 +8,16 @@
 //! In cluster version 1, dates equal log time.
 
 use sunstar_base::{Micros, NodeId, Time, WallTime};
-use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
 use super::ClockTimers;
 use crate::core::CoreState;
 use crate::host::Host;
+use crate::replica::Replica;
 use crate::state::ReplicaIndex;
 
 /// The error in a group's calendar time above which a correction is logged. Clocks that NTP sets are never this far
-/// apart, and messages seldom take this long.
+/// apart.
 const WALL_CLOCK_ERROR_MAX: Micros = Micros::from_millis(50);
 
 /// The delay before rechecking groups' wall-clock offsets after a correction, or while a member's clock is unknown.
@@ -56,8 +56,7 @@ impl ClockTimers {
             let log_time = host.log_time(i, now);
             let replica = &host.replicas[i];
             let current = replica.machine.wall_clock_offset();
-            let members = replica.raft.configuration();
-            let Some(ahead) = wall_clock_offset(&host.core, members, log_time, current, now) else {
+            let Some(ahead) = wall_clock_offset(&host.core, replica, log_time, now) else {
                 self.next_wall_clock_check_at = Some(now + CLOCK_OFFSET_RECHECK_DELAY);
                 continue;
             };
@@ -72,20 +71,20 @@ impl ClockTimers {
 }
 
 /// Returns how far the voters' median wall clock is ahead of `log_time`. With two middle clocks, the offset between
-/// them that is nearest to `current`. `None` while a voter that is up has not reported its clock.
+/// them that is nearest to the logged one. `None` while a voter that is up has not reported its clock.
 fn wall_clock_offset(
     core: &CoreState,
-    members: &Configuration,
+    leader: &Replica,
     log_time: WallTime,
-    current: i64,
     now: Time,
 ) -> Option<i64> {
     let is_reachable = |node: &&NodeId| core.is_reachable(**node);
-    let walls =
-        members.voters.iter().filter(is_reachable).map(|&node| core.wall_clock_of(node, now));
+    let (clock, own) = (&leader.clock_state.log_clock, core.config.clock(now));
+    let voters = leader.raft.configuration().voters.iter().filter(is_reachable);
+    let walls = voters.map(|&it| Some(clock.allow_for_transit(core.wall_clock_of(it, now)?, own)));
     let offsets = walls.map(|wall| Some(wall?.0.wrapping_sub(log_time.0).cast_signed()));
     let mut ahead = offsets.collect::<Option<Vec<i64>>>()?;
     ahead.sort_unstable();
     let last = ahead.len().checked_sub(1)?;
-    Some(current.clamp(ahead[last / 2], ahead[last.div_ceil(2)]))
+    Some(leader.machine.wall_clock_offset().clamp(ahead[last / 2], ahead[last.div_ceil(2)]))
 }

@@ -16,14 +16,17 @@ const CLOCK_LAG_WAIT_MAX: Micros = Micros::from_secs(5);
 
 impl Replica {
     fn handle_peer_log_time(&mut self, now: Time, from: NodeId, time: WallTime) {
-        if self.is_leader() {
-            if self.clock_state.log_clock.led != self.raft.term() {
-                self.clock_state.log_clock.hear(now, from, time);
+        let (is_leader, term) = (self.is_leader(), self.raft.term());
+        let state = &mut self.clock_state;
+        if self.raft.leader() == Some(from) {
+            state.log_clock.follow(now, time);
+            state.followed = Some((from, term));
+        } else if !is_leader || state.log_clock.led != term {
+            // An idle group has few readings, which may all have been late. A leader that hands over gives one more.
+            if state.followed.is_some_and(|(leader, led)| leader == from && led.next() == term) {
+                state.log_clock.observe(now, time);
             }
-        } else if self.raft.leader() == Some(from) {
-            self.clock_state.log_clock.follow(now, time);
-        } else {
-            self.clock_state.log_clock.hear(now, from, time);
+            state.log_clock.hear(now, from, time);
         }
     }
 }

@@ -68,7 +68,7 @@ impl Cluster {
             _ => 1,
         };
         for _ in 0..copies {
-            let due = self.due();
+            let due = self.due() + self.link_delay;
             self.network.push(Flight { due, from, to, bytes: bytes.to_vec() });
         }
     }

@@ -1,6 +1,6 @@
 //! A replica's time state: the clock for entry timestamps, its offset from wall-clock time, and key expiry.
 
-use sunstar_base::{Index, Term, Time, WallTime};
+use sunstar_base::{Index, NodeId, Term, Time, WallTime};
 use sunstar_raft::hosting::LogClock;
 
 /// A replica's clock for entry timestamps, and its schedule for wall-clock checks and key expiry.
@@ -13,6 +13,8 @@ pub(crate) struct ReplicaClockState {
     pub expirer: Expirer,
     /// The clock from which the group's log entries get their timestamps.
     pub log_clock: LogClock,
+    /// The last leader that `log_clock` was set by, and its term.
+    pub followed: Option<(NodeId, Term)>,
     /// The last `CLIENT PAUSE` on this node.
     pub client_pause: ClientPause,
 }
