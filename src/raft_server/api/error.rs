@@ -86,9 +86,6 @@ pub enum Reason {
     /// A conditional membership change failed because the current members, given here, are not the expected ones.
     #[error("the members are {0}, which the change did not expect: decide again from those")]
     MembersDiffer(Members),
-    /// The given member runs an older library version, which would ignore the condition of a membership change.
-    #[error("{0} runs a version without conditional changes: upgrade it first")]
-    OlderMember(NodeId),
     /// This host deleted its copy of the group, which continued with these members. It will not create the group again.
     #[error(
         "the group went on with {0} when this host deleted its copy: call those. To found a new group of this ID, \

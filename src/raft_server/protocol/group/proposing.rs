@@ -44,9 +44,8 @@ impl Replica {
             && !self.is_machine_unconfirmed()
             && self.can_accept_entry(context, &self.lanes[at], buffer.len())
         {
-            let may_propose = Payload::decode_expecting(buffer).map(|(change, expected)| {
-                self.may_propose_change(context, &change, expected.as_ref())
-            });
+            let may_propose = Payload::decode_expecting(buffer)
+                .map(|(change, expected)| self.may_propose_change(&change, expected.as_ref()));
             let at = match may_propose {
                 None => at,
                 Some(Ok(true)) => 0,
@@ -100,22 +99,14 @@ impl Replica {
     /// Whether a membership or leader change may be proposed now. Such changes go to the first of the group's Raft logs.
     fn may_propose_change(
         &self,
-        context: &Context,
         change: &MembershipChange,
         expected: Option<&Members>,
     ) -> Result<bool, Reason> {
-        let (lane, peers, is_conditional) = (&self.lanes[0], &context.peers, expected.is_some());
-        let is_older =
-            |&node: &_| is_conditional && peers.is_up(node) && peers.health(node).is_none();
-        if let Some(node) = self.peers().find(is_older) {
-            return Err(Reason::OlderMember(node));
-        }
+        let lane = &self.lanes[0];
         if lane.takes_proposals() {
             return Ok(self.validate_change(change, expected)?);
         }
-        let leader_validates =
-            lane.raft.leader().is_some_and(|leader| peers.health(leader).is_some());
-        Ok(lane.forwards_proposals() && (leader_validates || !is_conditional))
+        Ok(lane.forwards_proposals())
     }
 
     /// Validates a change on the leader. Returns `Ok(false)` while earlier changes are not yet applied.
