@@ -67,8 +67,7 @@ impl LongCall {
                 call = call_of([b"GET", key]);
                 CommandKind::Get
             }
-            // Convert a put to `SET` only if its value is so long that it is uploaded in pieces. A group on an older
-            // cluster version must reject the oversized put, and it rejects pieces, but would accept a plain `SET`.
+            // `SET` stores an uploaded value without copying it.
             [WireFields { kind: Put, key, value, .. }] if value.len() > call_max => {
                 push(&[b"SET", key, value]);
                 CommandKind::Put

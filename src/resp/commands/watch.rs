@@ -103,8 +103,6 @@ impl MultiStepJob for PendingWatch {
         for ((_, sign), found) in unknown.zip(found) {
             *sign = match found {
                 Reply::Bulk(sign) => Some(sign),
-                // Groups of the first cluster version return numbers as signs.
-                Reply::Integer(version) => Some(version.to_string().into_bytes()),
                 _ => None,
             };
         }

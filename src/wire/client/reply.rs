@@ -79,8 +79,7 @@ impl ReplyBuilder {
     }
 
     /// Adds the answer to the next write, with its reply. If that does not fit any more, the answer is
-    /// `Status::Forgotten`, which clients of every release report as an unknown outcome. With `Status::ReplyFull`,
-    /// clients of the first two releases would execute the write again.
+    /// `Status::Forgotten`, an unknown outcome. `Status::ReplyFull` would ask for the command again.
     ///
     /// # Panics
     /// If there are more answers than a request can hold commands.

@@ -378,7 +378,7 @@ impl SlotExporter {
         let export = self.exports.get_mut(&slot).expect("the caller has looked");
         let send_window @ ExportWindow { window, .. } =
             self.send_window.as_ref().expect("an export has a window");
-        if export.frozen_at_log_index.is_none() && export.window_bytes > 0 {
+        if export.frozen_at_log_index.is_none() {
             piece_bytes = piece_bytes.min(send_window.piece_bytes_max());
         }
         let own = export.in_flight_bytes();
