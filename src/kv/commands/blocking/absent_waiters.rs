@@ -3,7 +3,7 @@
 //! ```text
 //! RPUSH k x ─▶ is the first waiter's client a party to this entry (`state::presence`)?
 //!                ├─ yes ─▶ pop now
-//!                └─ no ──▶ reserve k, ask for a renewal ─┬─ BLOCK RENEW ─▶ pop, and serve the rest of the line
+//!                └─ no ──▶ reserve k, ask for a renewal ─┬─ BLOCK RENEW ─▶ pop, and serve the rest of the queue
 //!                                                        └─ silence ─▶ the reservation lapses, and passes on
 //! ```
 //!

@@ -107,8 +107,8 @@ pub(super) fn is_cross_group_waiter(waiter: &Waiter) -> bool {
     take_argument(&mut &waiter.call[..]) == Some(LOCKS_COMMAND)
 }
 
-/// Wakes a client that is blocked on keys in several groups and is first in line for the key just written. The client
-/// keeps its place in line, in case its retry finds nothing.
+/// Wakes a client that is blocked on keys in several groups and is first in the queue for the key just written. The client
+/// keeps its place in the queue, in case its retry finds nothing.
 pub(super) fn wake_cross_group_waiter(
     space: &mut Keyspace<'_>,
     name: &[u8],
