@@ -20,13 +20,13 @@ pub struct DatabaseMap(pub(crate) [u8; DATABASES as usize]);
 /// The number of keys in a database, and the number that have an expiry.
 pub type DatabaseSize = (u64, u64);
 
-/// The sizes of one slot's databases, indexed by stored database number.
-pub(crate) type DatabaseSizes = [DatabaseSize; DATABASES as usize];
+/// The size of each database, by its number.
+pub type DatabaseSizes = [DatabaseSize; DATABASES as usize];
 
 /// Per-slot database statistics. Derived from the tables, so not stored in snapshots.
 #[derive(Clone, Default)]
 pub(crate) struct DatabaseStats {
-    /// Each slot's key counts per database. Keys stored in database 0 are not counted, so the usual case costs nothing.
+    /// Each slot's key counts by stored database number. Keys stored in database 0 are not counted, so the usual case costs nothing.
     pub(crate) sizes_by_slot: BTreeMap<Slot, DatabaseSizes>,
     /// The number of slots that have a `SWAPDB` mapping.
     pub(crate) swapdb_slot_count: u64,
@@ -57,6 +57,12 @@ impl DatabaseMap {
     }
 }
 
+/// What a key with this expiry adds to the size of its database. `None` means absent.
+#[inline]
+pub(crate) fn size_of_key(expiry: Option<u64>) -> DatabaseSize {
+    (expiry.is_some().into(), (expiry > Some(0)).into())
+}
+
 impl DatabaseStats {
     /// Updates a database's counts of keys and TTLs. `expiries` is the key's `[old, new]` expiry; `None` if absent.
     #[inline]
@@ -64,7 +70,7 @@ impl DatabaseStats {
         if name.database == 0 && !name.is_internal {
             return;
         }
-        let [old, new] = expiries.map(|it| (u64::from(it.is_some()), u64::from(it > Some(0))));
+        let [old, new] = expiries.map(size_of_key);
         if name == DATABASE_MAP_RECORD {
             self.swapdb_slot_count = self.swapdb_slot_count + new.0 - old.0;
         } else if !name.is_internal && old != new {

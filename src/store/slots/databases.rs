@@ -5,10 +5,13 @@ use std::ops::Range;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{Slot, SlotSet};
 
-use super::page::PAGE_SLOTS;
+use super::page::{PAGE_COUNT, PAGE_SLOTS};
 use super::tables::SlotTables;
-use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap, DatabaseSize};
+use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap, DatabaseSize, DatabaseSizes};
 use crate::table::{Entry, Location, Name};
+
+/// The work of swapping two databases in one slot, in the meter's instructions.
+const SLOT_SWAP_WORK: u64 = 64;
 
 impl SlotTables {
     /// Returns the slot's mapping from client-visible to stored database numbers.
@@ -20,9 +23,9 @@ impl SlotTables {
     /// Moves a slot's keys between its page's counts, if its `SWAPDB` mapping has changed.
     pub(super) fn follow_database_map(&mut self, slot: Slot) {
         if self.recorded_database_map(slot) != self.database_map(slot) {
-            self.adjust_page_counts(slot, u64::strict_sub);
+            self.adjust_page_counts(slot, u64::wrapping_sub);
             self.copy_database_map(slot);
-            self.adjust_page_counts(slot, u64::strict_add);
+            self.adjust_page_counts(slot, u64::wrapping_add);
         }
     }
 
@@ -77,43 +80,44 @@ impl SlotTables {
 
     /// Returns the number of keys of `database` in `slot`, including expired keys that are not yet removed.
     pub fn key_count_in(&self, slot: Slot, database: u8) -> u64 {
-        let sizes = self.database_stats.sizes_by_slot.get(&slot);
         match self.database_map(slot).stored_number(database) {
-            0 => self.table(slot).map_or(0, |table| {
-                let others = sizes.map_or(0, |it| sum_sizes(it).0);
-                table.len() as u64 - u64::from(table.totals().internal_count) - others
-            }),
-            stored => sizes.map_or(0, |it| it[usize::from(stored)].0),
+            0 => self.stored_size_of_first(slot).0,
+            stored => self.counted_sizes(slot).map_or(0, |it| it[usize::from(stored)].0),
         }
     }
 
-    /// Returns the number of keys that `slot` stores under each database number, whatever `SWAPDB` has made of it.
+    /// Returns the keys that `slot` stores under each database number, whatever `SWAPDB` has made of it.
     #[inline]
-    pub(super) fn stored_key_counts(&self, slot: Slot) -> [u64; DATABASES as usize] {
-        let Some(table) = self.table(slot) else { return [0; _] };
-        let sizes = self.database_stats.sizes_by_slot.get(&slot);
-        let mut counts = sizes.map_or([0; _], |sizes| sizes.map(|size| size.0));
-        let others: u64 = counts.iter().sum();
-        counts[0] = table.len() as u64 - u64::from(table.totals().internal_count) - others;
-        counts
+    pub(super) fn stored_sizes(&self, slot: Slot) -> DatabaseSizes {
+        let mut sizes = self.counted_sizes(slot).copied().unwrap_or_default();
+        sizes[0] = self.stored_size_of_first(slot);
+        sizes
     }
 
-    /// Adds the key counts of all databases except 0 to `totals`. Visits every slot if those databases are in use.
-    pub fn add_database_sizes(&self, totals: &mut [DatabaseSize; DATABASES as usize]) {
+    fn counted_sizes(&self, slot: Slot) -> Option<&DatabaseSizes> {
+        self.database_stats.sizes_by_slot.get(&slot)
+    }
+
+    /// Keys that are stored in database 0 are all those that are not counted for another. Scratch tables do not count a
+    /// slot's expiring keys, so there that number wraps, and means nothing.
+    #[inline]
+    fn stored_size_of_first(&self, slot: Slot) -> DatabaseSize {
+        let Some(table) = self.table(slot) else { return (0, 0) };
+        let others = self.counted_sizes(slot).map_or_default(|it| sum_sizes(it));
+        let keys = table.len() as u64 - u64::from(table.totals().internal_count);
+        (keys - others.0, self.expiries.count_in_slot(slot).wrapping_sub(others.1))
+    }
+
+    /// Adds the key counts of all databases except 0 to `totals`.
+    pub fn add_database_sizes(&self, totals: &mut DatabaseSizes) {
         if self.database_stats.sizes_by_slot.is_empty()
             && self.database_stats.swapdb_slot_count == 0
         {
             return;
         }
-        for (slot, table) in Slot::all().filter_map(|slot| Some((slot, self.table(slot)?))) {
-            let mut sizes =
-                self.database_stats.sizes_by_slot.get(&slot).copied().unwrap_or_default();
-            let (order, others) = (self.database_map(slot), sum_sizes(&sizes));
-            let records = u64::from(table.totals().internal_count);
-            let expiring = self.expiries.count_in_slot(slot).saturating_sub(others.1);
-            sizes[0] = (table.len() as u64 - records - others.0, expiring);
-            for (total, stored) in totals.iter_mut().zip(order.0).skip(1) {
-                *total = sum_sizes(&[*total, sizes[usize::from(stored)]]);
+        for page in (0..PAGE_COUNT).filter_map(|number| self.page(number)) {
+            for (total, size) in totals.iter_mut().zip(page.database_sizes).skip(1) {
+                *total = sum_sizes(&[*total, size]);
             }
         }
     }
@@ -129,6 +133,7 @@ impl SlotTables {
             .collect();
         for slot in occupied.iter() {
             self.swap_databases_in_slot(slot, one, other);
+            sunstar_meter::tick(SLOT_SWAP_WORK);
         }
     }
 

@@ -3,10 +3,9 @@
 use std::rc::Rc;
 
 use sunstar_base::SLOT_COUNT;
-use sunstar_base::limits::DATABASES;
 
 use crate::collection::ValueDiffCursor;
-use crate::indexes::DatabaseMap;
+use crate::indexes::{DatabaseMap, DatabaseSize, DatabaseSizes};
 use crate::table::{Entry, Table};
 
 /// The number of slots per page.
@@ -26,9 +25,9 @@ pub struct SlotPage {
     pub(super) last_key_removal_versions: [u64; PAGE_SLOTS],
     /// The wrapping sum of `last_key_removal_versions`.
     pub(super) removal_version_sum: u64,
-    /// The number of keys in `tables`, by the database number that clients see.
-    pub(super) key_counts: [u64; DATABASES as usize],
-    /// A copy of each slot's `SWAPDB` mapping, once one has any. `key_counts` follows it.
+    /// The keys in `tables`, by the database number that clients see.
+    pub(super) database_sizes: DatabaseSizes,
+    /// A copy of each slot's `SWAPDB` mapping, once one has any. `database_sizes` follows it.
     pub(super) database_maps: Option<Box<[DatabaseMap; PAGE_SLOTS]>>,
 }
 
@@ -37,7 +36,7 @@ impl SlotPage {
         tables: [const { None }; PAGE_SLOTS],
         last_key_removal_versions: [0; PAGE_SLOTS],
         removal_version_sum: 0,
-        key_counts: [0; _],
+        database_sizes: [(0, 0); _],
         database_maps: None,
     };
 
@@ -46,12 +45,12 @@ impl SlotPage {
         self.database_maps.as_ref().map_or(DatabaseMap::IDENTITY, |maps| maps[index])
     }
 
-    /// Returns the count to which the keys belong that the `index`th slot stores under a database number.
+    /// Returns the counts to which the keys belong that the `index`th slot stores under a database number.
     #[inline]
-    pub(super) fn key_count_mut(&mut self, index: usize, stored: u8) -> &mut u64 {
+    pub(super) fn database_size_mut(&mut self, index: usize, stored: u8) -> &mut DatabaseSize {
         let maps = self.database_maps.as_ref();
         let database = maps.map_or(stored, |maps| maps[index].visible_number(stored));
-        &mut self.key_counts[usize::from(database)]
+        &mut self.database_sizes[usize::from(database)]
     }
 
     /// Records that the log entry with `version` has removed a key of this page's `index`th slot.

@@ -25,7 +25,7 @@ impl SlotTables {
     /// Returns the number of keys of `database` in `run`, including expired keys that are not yet removed.
     pub fn key_count_in_run(&self, run: Range<u16>, database: u8) -> u64 {
         let counts = self.pieces(run).map(|piece| match piece {
-            Piece::Page(page, _) => page.key_counts[usize::from(database)],
+            Piece::Page(page, _) => page.database_sizes[usize::from(database)].0,
             Piece::Slots(run) => slots(run).map(|slot| self.key_count_in(slot, database)).sum(),
         });
         counts.sum()
@@ -34,7 +34,7 @@ impl SlotTables {
     /// Returns the slots of `run` that have keys of `database`.
     pub fn slots_with_keys(&self, run: Range<u16>, database: u8) -> impl Iterator<Item = Slot> {
         let runs = self.pieces(run).filter_map(move |piece| match piece {
-            Piece::Page(page, _) if page.key_counts[usize::from(database)] == 0 => None,
+            Piece::Page(page, _) if page.database_sizes[usize::from(database)].0 == 0 => None,
             Piece::Page(_, run) | Piece::Slots(run) => Some(run),
         });
         runs.flat_map(slots).filter(move |&slot| self.key_count_in(slot, database) > 0)
@@ -68,9 +68,9 @@ impl SlotTables {
 
     /// Adds a whole slot's keys to its page's counts, or takes them away, as `adjust` does.
     pub(super) fn adjust_page_counts(&mut self, slot: Slot, adjust: fn(u64, u64) -> u64) {
-        for (stored, keys) in (0..).zip(self.stored_key_counts(slot)).filter(|it| it.1 > 0) {
-            let count = self.page_mut(slot).key_count_mut(slot.position() % PAGE_SLOTS, stored);
-            *count = adjust(*count, keys);
+        for (stored, keys) in (0..).zip(self.stored_sizes(slot)).filter(|(_, keys)| keys.0 > 0) {
+            let size = self.page_mut(slot).database_size_mut(slot.position() % PAGE_SLOTS, stored);
+            *size = (adjust(size.0, keys.0), adjust(size.1, keys.1));
         }
     }
 

@@ -23,7 +23,7 @@ use crate::allocation::MemoryCost;
 use crate::effects::{EventRecorder, KeyChangeLog};
 use crate::indexes::{
     DatabaseStats, ExpiryIndex, FeedIndex, LockIndex, PreparedTxnIndex, SlotClockOffsets,
-    SlotLockIndex,
+    SlotLockIndex, size_of_key,
 };
 use crate::table::{
     Deadlines, Entry, Location, Name, SECTION_LEN, Table, TableTotals, scan_order_position,
@@ -318,12 +318,12 @@ impl SlotTables {
             self.locks.update(slot, name, expiries[1]);
             self.slot_locks.update(slot, name, expiries[1]);
             self.feeds.update(slot, name, expiries[1].is_some());
-        } else if let [old, new] = change.map(|it| u64::from(it.is_some()))
+        } else if let [old, new] = expiries.map(size_of_key)
             && old != new
         {
-            let count =
-                self.page_mut(slot).key_count_mut(slot.position() % PAGE_SLOTS, name.database);
-            *count = *count + new - old;
+            let size =
+                self.page_mut(slot).database_size_mut(slot.position() % PAGE_SLOTS, name.database);
+            *size = (size.0 + new.0 - old.0, size.1.wrapping_add(new.1).wrapping_sub(old.1));
         }
     }
 
@@ -521,7 +521,7 @@ impl SlotTables {
         {
             changes.invalidate_all();
         }
-        self.adjust_page_counts(slot, u64::strict_sub);
+        self.adjust_page_counts(slot, u64::wrapping_sub);
         let table = self.optional_table_mut(slot).take().expect("looked at above");
         self.copy_database_map(slot);
         let sums @ TableTotals {

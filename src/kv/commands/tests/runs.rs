@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn the_counts_of_pages_follow_every_change_and_its_undoing() {
     let (mut host, mut random) = (TestHost::new(), fastrand::Rng::with_seed(1));
-    let mut model: [BTreeSet<usize>; 3] = Default::default();
+    // For each database, its keys and whether they expire.
+    let mut model: [std::collections::BTreeMap<usize, bool>; 3] = Default::default();
     for step in 0..600 {
         let (database, key, before) = (random.u8(..3), random.usize(..40), model.clone());
         let keys = &mut model[usize::from(database)];
@@ -16,7 +17,8 @@ fn the_counts_of_pages_follow_every_change_and_its_undoing() {
                 (format!("'swapdb', {database}, {}", key % 3), model.swap(database.into(), key % 3))
             }
             5..14 => (format!("'del', 'k{key}'"), _ = keys.remove(&key)),
-            _ => (format!("'set', 'k{key}', 1"), _ = keys.insert(key)),
+            14..24 => (format!("'set', 'k{key}', 1, 'ex', 9999"), _ = keys.insert(key, true)),
+            _ => (format!("'set', 'k{key}', 1"), _ = keys.insert(key, false)),
         };
         // A string beyond the limit undoes the whole script.
         let end = if random.u8(..4) == 0 { "redis.call('setrange', 'k', 2^30, 'x')" } else { "" };
@@ -37,6 +39,12 @@ fn the_counts_of_pages_follow_every_change_and_its_undoing() {
         );
         let count = model[usize::from(database)].len() as u64;
         assert_eq!(tables.key_count_in_run(0..SLOT_COUNT, database), count, "step {step}");
+        let mut sizes = Default::default();
+        tables.add_database_sizes(&mut sizes);
+        for (keys, size) in model.iter().zip(sizes).skip(1) {
+            let expiring = keys.values().filter(|&&it| it).count();
+            assert_eq!(size, (keys.len() as u64, expiring as u64), "step {step}");
+        }
         let nonempty = counts.iter().filter(|it| it.1 > 0).map(|it| it.0);
         assert!(tables.slots_with_keys(run.clone(), database).eq(nonempty), "step {step}");
         let versions = slots().map(|slot| tables.last_key_removal_version(slot));
