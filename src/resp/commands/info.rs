@@ -32,6 +32,9 @@ type SectionWriter = fn(InfoInputs<'_>, &mut InfoSectionText);
 /// The sections that `INFO` without arguments leaves out.
 const NON_DEFAULT_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
 
+/// Room for the default sections.
+const USUAL_INFO_BYTES: usize = 8 << 10;
+
 const SECTIONS: &[(&str, SectionWriter)] = &[
     ("Server", server_section),
     ("Clients", clients_section),
@@ -73,12 +76,13 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         };
         let report = StatsReport { script_and_function_counts, ..sum_reports(parts) };
         let key_counts = &all_keys.or(own_keys).unwrap_or(report.node_stats);
-        let sections = shown.into_iter().map(|(name, write)| {
-            let mut text = InfoSectionText(format!("# {name}\r\n"));
+        let mut text = InfoSectionText(String::with_capacity(USUAL_INFO_BYTES));
+        for (name, write) in shown {
+            let gap = if text.0.is_empty() { "" } else { "\r\n" };
+            text.0.extend([gap, "# ", name, "\r\n"]);
             write(InfoInputs { cx, report: &report, key_counts, listener, is_sentinel }, &mut text);
-            text.0
-        });
-        writer.verbatim(&sections.collect::<Vec<_>>().join("\r\n"));
+        }
+        writer.verbatim(&text.0);
     });
     if wants_all_keys {
         request_cluster_key_counts(gateway, state.client.id);
@@ -89,13 +93,19 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 struct InfoSectionText(String);
 
 impl InfoSectionText {
-    fn put(&mut self, name: impl Display, value: impl Display) {
-        write!(self.0, "{name}:{value}\r\n").expect("a string takes everything");
+    fn put(&mut self, name: impl AsRef<str>, value: impl Display) {
+        self.0.push_str(name.as_ref());
+        self.0.push(':');
+        write!(self.0, "{value}").expect("a string takes everything");
+        self.0.push_str("\r\n");
     }
 
     /// Writes 0 for each of these fields of Redis, which mean nothing here but which monitoring tools look for.
     fn put_zero_fields(&mut self, names: &str) {
-        names.split_whitespace().for_each(|name| self.put(name, 0));
+        for name in names.split(' ') {
+            self.0.push_str(name);
+            self.0.push_str(":0\r\n");
+        }
     }
 }
 
