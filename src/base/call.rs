@@ -18,9 +18,15 @@ pub fn push_argument(call: &mut Vec<u8>, argument: &[u8]) {
 /// # Panics
 /// As [`push_argument`].
 pub fn call_of<A: AsRef<[u8]>>(arguments: impl IntoIterator<Item = A>) -> Vec<u8> {
+    extended(Vec::new(), arguments)
+}
+
+pub(crate) fn extended<A: AsRef<[u8]>>(
+    mut call: Vec<u8>,
+    arguments: impl IntoIterator<Item = A>,
+) -> Vec<u8> {
     /// Room for some short arguments, so that they do not make a long one before them move.
     const SPARE_BYTES: usize = 64;
-    let mut call = Vec::new();
     for argument in arguments {
         let bytes = size_of::<u32>() + argument.as_ref().len();
         if call.capacity() - call.len() < bytes {

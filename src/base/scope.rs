@@ -1,6 +1,6 @@
 //! The database and slots that a command can access, encoded as a prefix: `[ACROSS] [IN database] COMMAND …`.
 
-use super::call::push_argument;
+use super::call::{extended, push_argument};
 use super::decimal::{self, Decimal};
 use super::limits::DATABASES;
 
@@ -44,6 +44,13 @@ impl Scope {
         self.write(&mut scoped);
         scoped.extend_from_slice(call);
         scoped
+    }
+
+    /// Encodes a command with this scope's prefix, without the second copy that [`Self::around`] would make.
+    pub fn call_of(self, arguments: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<u8> {
+        let mut call = Vec::new();
+        self.write(&mut call);
+        extended(call, arguments)
     }
 
     /// Applies the `[ACROSS] [IN database]` prefix of `args` to this scope, and returns the result with the remaining

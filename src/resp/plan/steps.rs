@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Micros, Rules, Slot, Time, WallTime};
 use sunstar_txn::coordinator::Method;
@@ -113,7 +112,7 @@ impl Steps<'_> {
         step: StepId,
         words: impl IntoIterator<Item = A>,
     ) {
-        self.queue_call(step, Scope::of(self.database).around(&call_of(words)), true);
+        self.queue_call(step, Scope::of(self.database).call_of(words), true);
     }
 
     /// Queues a write in the current database.
@@ -122,7 +121,7 @@ impl Steps<'_> {
         step: StepId,
         words: impl IntoIterator<Item = A>,
     ) {
-        self.queue_call(step, Scope::of(self.database).around(&call_of(words)), false);
+        self.queue_call(step, Scope::of(self.database).call_of(words), false);
     }
 
     /// Queues an encoded request as it is, without adding a database prefix.

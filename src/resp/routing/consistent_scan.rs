@@ -11,7 +11,6 @@
 use std::rc::Rc;
 
 use sunstar_base::Slot;
-use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 
 use sunstar_txn::{Answer, Step as Kind};
@@ -178,7 +177,7 @@ impl MultiStepJob for SlotVersionSum {
 
 /// Asks the owner of `slot` for one version number of its consecutive slots from there on, to detect changes.
 fn request_slot_versions(slot: Slot, steps: &mut Steps<'_>) {
-    let count = Scope::of(steps.database).around(&call_of(["COUNTSLOTS", "0"]));
+    let count = Scope::of(steps.database).call_of(["COUNTSLOTS", "0"]);
     steps.queue_call(StepId { slot, tag: 0 }, [Kind::Peek.head(), count].concat(), true);
 }
 

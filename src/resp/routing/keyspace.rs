@@ -1,7 +1,6 @@
 //! Starts the commands on the whole keyspace. Each supplies a job that processes one slot range at a time.
 
 use sunstar_base::Slot;
-use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
 
@@ -66,5 +65,5 @@ impl Router {
 
 /// Returns the request prefix that makes a command apply to the whole keyspace of `database`.
 pub(crate) fn keyspace_call_header(database: u8) -> Vec<u8> {
-    Scope::of(database).around(&call_of(["KEYSPACE"]))
+    Scope::of(database).call_of(["KEYSPACE"])
 }

@@ -267,7 +267,7 @@ impl TargetCluster {
     pub(super) fn count_absent_keys(&mut self, keys: &[(u8, Vec<u8>)]) -> Result<usize, Failure> {
         let Some(client) = self.client()? else { return Ok(0) };
         let submit = |(database, key): &(u8, Vec<u8>)| {
-            let call = &Scope::of(*database).around(&call_of([&b"EXISTS"[..], key]));
+            let call = &Scope::of(*database).call_of([&b"EXISTS"[..], key]);
             client.submit(Command::Call { key, call, reads: true })
         };
         let tickets: Vec<_> =
@@ -303,7 +303,7 @@ impl TargetCluster {
         let Some(client) = self.client()? else { return Ok((0, Vec::new())) };
         let reads = counting == Counting::Read;
         let listed = if reads { SLOT_COUNT } else { 0 };
-        let call = &Scope::of(database).around(&call_of(["COUNTSLOTS", &listed.to_string()]));
+        let call = &Scope::of(database).call_of(["COUNTSLOTS", &listed.to_string()]);
         let (mut next, mut keys, mut occupied) = (Some(Slot::default()), 0, Vec::new());
         while let Some(slot) = next {
             let ticket = client.submit(Command::CallSlot { slot, call, reads });
@@ -324,7 +324,7 @@ impl TargetCluster {
     /// Deletes some keys from each of `slots`, and returns the slots that still have keys.
     fn delete_some_keys(&mut self, database: u8, slots: &[Slot]) -> Result<Vec<Slot>, Failure> {
         let Some(client) = self.client()? else { return Ok(Vec::new()) };
-        let call = &Scope::of(database).around(&call_of(["FLUSHSLOT"]));
+        let call = &Scope::of(database).call_of(["FLUSHSLOT"]);
         let submit = |&slot| client.submit(Command::CallSlot { slot, call, reads: false });
         let tickets: Result<Vec<_>, _> = slots.iter().map(submit).collect();
         let mut occupied = Vec::new();

@@ -6,7 +6,6 @@
 //! needs another group. The gateway then runs the script itself.
 
 use sunstar_base::Slot;
-use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
 use sunstar_commands::script_notes::MONITOR_FLAG;
@@ -175,7 +174,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         if !prepares {
             return Ok(());
         }
-        record_write(space, ordinal, &scope.around(&call_of(args.all)))
+        record_write(space, ordinal, &scope.call_of(args.all))
     })
 }
 

@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 
 use sunstar_base::ReplayRules;
-use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
 use sunstar_txn::encoding::{take_argument, take_word};
@@ -62,8 +61,7 @@ impl KeyScanState {
             run.scratch_keyspace(&mut empty_state(ReplayRules::NEWEST, 0), database)
                 .dispatch(call, reply)?;
         }
-        let request =
-            Scope::of(database).around(&call_of([&b"KEYSPACE"[..]].iter().chain(args.all)));
+        let request = Scope::of(database).call_of([&b"KEYSPACE"[..]].iter().chain(args.all));
         let range_starts = require_locked_slot_ranges(run)?;
         if !args.command.is_read() {
             for first in range_starts {
@@ -100,7 +98,7 @@ impl KeyScanState {
         let (cursor, database) = (scan_page::parse_cursor(args[1])?, caller.scope.database);
         let count = ScanArgs::parse(&args[2..], caller.rules())?.count;
         require_locked_slot_ranges(run)?;
-        let scan = (Scope::of(database).around(&call_of(&args[2..])), cursor);
+        let scan = (Scope::of(database).call_of(&args[2..]), cursor);
         let continues = cursor != 0 && scan == self.last_scan_args_and_cursor;
         if !continues || self.buffer.is_empty() {
             self.read_ahead_count =

@@ -9,7 +9,6 @@
 //! | `SORT` with `LIMIT` and no weights | selection in the source's slot, patterns at the gateway |
 //! | all others | at the gateway |
 
-use sunstar_base::call::call_of;
 use sunstar_base::scope::{Scope, database_of};
 use sunstar_base::{ReplayRules, Slot};
 use sunstar_commands::{Command, Id};
@@ -134,8 +133,7 @@ impl MultiSlotExecutor<'_> {
         reply: &mut Reply,
     ) -> Outcome {
         let (run, target) = (&mut *self.run, DatabaseKey { database: self.database, key: target });
-        let request =
-            Scope { database: target.database, is_across: true }.around(&call_of(args.all));
+        let request = Scope { database: target.database, is_across: true }.call_of(args.all);
         run.groups.participant(run.groups.slot_of(sources[0])).must_keep_scratch_copy = true;
         let query = encode_query(&[QUERY_RUN_WITHOUT_SLOT_CHECK, &[0; 8], &request]);
         let mut replies = run.query_remote_key_copies(sources, query)?;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::call::push_argument;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
@@ -377,7 +377,7 @@ impl RehearsalRun {
             self.is_moving_element && matches!(args.id(), Id::LPUSH | Id::RPUSH | Id::SADD);
         let words =
             is_move.then_some(ADD_ELEMENT_REQUEST).into_iter().chain(args.all.iter().copied());
-        let request = Scope::of(database).around(&call_of(words));
+        let request = Scope::of(database).call_of(words);
         let response = if keys.iter().all(|key| self.keys[*key].size_and_round_trips.is_none()) {
             self.execute_locally(&keys, &request, !args.command.is_read())
         } else {

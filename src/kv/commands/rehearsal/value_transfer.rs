@@ -129,7 +129,7 @@ fn record_write_for_commit(
     head: &[&[u8]],
     args: Args<'_>,
 ) -> Outcome {
-    let request = Scope::of(target.database).around(&call_of(head.iter().chain(args.all)));
+    let request = Scope::of(target.database).call_of(head.iter().chain(args.all));
     if run.remote_key_bytes(target.key).is_some() {
         run.record_write(&[target.key], &request, OK_REPLY, false)
     } else {

@@ -103,9 +103,7 @@ impl<'a> BlockingCommand<'a> {
                 call_of([b"ONCE", token, sequence])
             }
             _ if self.reads_streams() => self.stream_read_call(positions, last_ids),
-            _ if self.is_move() => {
-                self.scope.around(&call_of([b"BLPOP", self.keys[0], TIMEOUT_MIN]))
-            }
+            _ if self.is_move() => self.scope.call_of([b"BLPOP", self.keys[0], TIMEOUT_MIN]),
             _ => self.encode_pop(&positions.iter().map(|&at| self.keys[at]).collect::<Vec<_>>()),
         }
     }
@@ -152,7 +150,7 @@ impl<'a> BlockingCommand<'a> {
         // A move fails on a source of the wrong type, so check it with `TYPE`. A pop skips such keys, so `EXISTS` will do.
         let name: &[u8] = if self.is_move() { b"TYPE" } else { b"EXISTS" };
         (!self.reads_streams()).then(|| {
-            let call = self.scope.around(&call_of([name].iter().chain(self.source_keys())));
+            let call = self.scope.call_of([name].iter().chain(self.source_keys()));
             let slots = self.source_keys().iter().map(|key| Slot::of_key(key)).collect();
             OwnedCommand::from_call(call.into(), slots, Traits::READS)
         })
@@ -171,7 +169,7 @@ impl<'a> BlockingCommand<'a> {
     pub(super) fn element_check_reads(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
         if !self.reads_streams() {
             let keys = self.source_keys().iter();
-            return keys.map(|&key| self.scope.around(&call_of([b"EXISTS", key]))).collect();
+            return keys.map(|&key| self.scope.call_of([b"EXISTS", key])).collect();
         }
         let probe = |(&key, id): (&&[u8], &[u8])| {
             self.encode_call([&self.options()[..], &[b"COUNT", b"1", b"STREAMS", key, id]].concat())

@@ -44,7 +44,7 @@ impl ReplayMachine {
 
     pub(super) fn flush_database(&mut self, database: u8) {
         let (scope, flush) = (Scope::of(database), call_of(["FLUSHSLOT"]));
-        let count = scope.around(&call_of(["COUNTSLOTS", &SLOT_COUNT.to_string()]));
+        let count = scope.call_of(["COUNTSLOTS", &SLOT_COUNT.to_string()]);
         let (_, counts) =
             self.state_machine.run_read(Slot::default(), &count).expect("it has all slots");
         let Some(Reply::Array(mut parts)) = Reply::read(&counts) else { panic!("{counts:?}") };
