@@ -239,6 +239,24 @@ fn a_nearly_full_node_writes_few_snapshots_and_gives_its_disk_back_once_it_is_em
 }
 
 #[test]
+fn a_restart_replays_no_keys_that_were_deleted_although_the_log_is_short() {
+    let mut cluster = Cluster::new(1, 1, 4 << 20, 1);
+    let (id, mut client) = (cluster.await_leader(2_000, BUSY), Client::open(&mut cluster, 1, BUSY));
+    let keys: Vec<_> = (0..100).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
+    client.write_all(&mut cluster, &keys, &vec![7; 32_000]);
+    let filled = cluster.replica(id, BUSY).unwrap().last_index;
+    let mut snapshot_after_deleting = |keys: &[String]| {
+        for key in keys {
+            client.write(&mut cluster, OperationKind::Delete, key, &[]);
+        }
+        cluster.run_rounds(200);
+        cluster.replica(id, BUSY).unwrap().snapshot_index
+    };
+    assert_eq!(snapshot_after_deleting(&keys[..60]), Index(0), "it would save little");
+    assert!(snapshot_after_deleting(&keys[60..]) > filled);
+}
+
+#[test]
 fn a_follower_that_is_stuck_in_an_idle_group_keeps_a_bounded_log() {
     let mut cluster = Cluster::new(3, 3, SEGMENT_BYTES, 1);
     cluster.restart_with_entry_cache(SEGMENT_BYTES as u64);

@@ -2,7 +2,7 @@
 //!
 //! Otherwise, replaying the log after a restart would grow the group back to its peak size. Groups replay at their own
 //! pace, so peaks that were at different times could coincide and exhaust the memory. The old, large snapshot would
-//! also keep its disk space.
+//! also keep its disk space, and a restart would take as long as if nothing had been deleted.
 
 use crate::core::CoreState;
 use crate::effects::Effects;
@@ -12,6 +12,9 @@ use crate::replica::Replica;
 /// A snapshot is forced once a group has shrunk by its share of 1/N of the node's memory, where N is this value. It
 /// must also have shrunk by half its remaining size, so the snapshot writes at most twice the bytes freed.
 const SHRINK_THRESHOLD_DIVISOR: u64 = 4;
+
+/// It is also taken once this many times the remaining size is freed, when it costs next to nothing.
+const CHEAP_SHRINK_FACTOR: u64 = 8;
 
 /// The fewest freed bytes that are worth a snapshot.
 const SHRINK_BYTES_MIN: u64 = 1 << 20;
@@ -28,11 +31,11 @@ impl Replica {
     }
 
     fn has_state_shrunk_enough(&self, core: &CoreState) -> bool {
-        let each =
-            core.config.memory_max / SHRINK_THRESHOLD_DIVISOR / core.memory.node_replica_count();
-        let each = each.min(core.config.always_allowed_log_bytes());
-        self.memory.peak_bytes.saturating_sub(self.last_usage.state_bytes)
-            > each.max(self.last_usage.state_bytes / 2)
+        let (config, left) = (&core.config, self.last_usage.state_bytes);
+        let each = config.memory_max / SHRINK_THRESHOLD_DIVISOR / core.memory.node_replica_count();
+        let cheap = (CHEAP_SHRINK_FACTOR * left).max(config.segment_bytes / 4);
+        let enough = each.min(config.always_allowed_log_bytes()).min(cheap);
+        self.memory.peak_bytes.saturating_sub(left) > enough.max(left / 2)
     }
 }
 
