@@ -66,14 +66,13 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     } else {
         0
     };
+    target.check_marker(&id, is_intact)?;
     if evicted > 0 && !eviction_warned {
-        target.ensure_restore_marker(&id)?;
         return Err(Failure::general(format!(
             "the restore is unfinished: the cluster has evicted {evicted} of its keys; raise `maxmemory` or --memory, \
              and run the command again with --replace"
         )));
     }
-    target.check_marker(&id, is_intact)?;
     // The backup's users may lock this command out. Only a closed cluster can then finish by itself.
     let run = target.run;
     if run.is_none() {

@@ -222,8 +222,6 @@ impl TargetCluster {
         id: &str,
     ) -> Result<u64, Failure> {
         self.rescan()?;
-        // A leader of an older release may evict the marker too, which must not count as a key of the backup.
-        let id = self.marker()?.map(|_| id);
         let (slots, point) = (&self.slot_states, backup.restore_point.clone());
         let has_changed = |slot: Slot| slots[slot.position()].hash != checked[slot.position()].hash;
         let date_ms = |slot: Slot| {
@@ -234,7 +232,7 @@ impl TargetCluster {
         };
         let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
         let changed = Slot::all().filter(|&it| has_changed(it)).collect();
-        let (left, _) = check_slots(backup, &changed, now, id)?;
+        let (left, _) = check_slots(backup, &changed, now, Some(id))?;
         Ok(left
             .iter()
             .zip(slots)
@@ -282,16 +280,7 @@ impl TargetCluster {
     /// Returns whether the restore-in-progress marker key is unchanged. A command that removed or changed it, such as
     /// `FLUSHALL`, has affected the loaded keys too.
     fn is_marker_intact(&mut self, id: &str) -> Result<bool, Failure> {
-        let may_be_evicted = self.eviction_warned && self.run.is_none();
-        Ok(self.marker()?.map_or(may_be_evicted, |it| it == id.as_bytes()))
-    }
-
-    /// Rewrites the restore-in-progress key if it is missing, so that a failed restore's data is not backed up.
-    pub(super) fn ensure_restore_marker(&mut self, id: &str) -> Result<(), Failure> {
-        if self.marker()?.is_none() {
-            self.try_mark_restoring(id)?;
-        }
-        Ok(())
+        Ok(self.marker()?.is_some_and(|it| it == id.as_bytes()))
     }
 
     /// Fails if a client has changed the restore-in-progress marker key, now or earlier (`was_intact` is false).
@@ -299,7 +288,10 @@ impl TargetCluster {
         if was_intact && self.is_marker_intact(id)? {
             return Ok(());
         }
-        self.ensure_restore_marker(id)?;
+        // Without a marker, the data of this failed restore could be backed up.
+        if self.marker()?.is_none() {
+            self.try_mark_restoring(id)?;
+        }
         Err(Failure::general(
             "the restore is unfinished: keys were deleted meanwhile, or another restore has begun; keep clients away, \
              and run the command again with --replace",

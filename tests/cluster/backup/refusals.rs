@@ -203,7 +203,10 @@ fn a_restore_fails_and_stays_marked_if_a_client_flushes_early_or_late() {
     target.introduce_as(|config| (config.peer, front));
     target.start_all();
     let mut redis = Connection::connect(gateway);
-    for bytes in [2_000_000, 28_000_000] {
+    // A flush must not pass for eviction either, in a cache that is too small for the backup.
+    for (bytes, maxmemory) in [(2_000_000, "0"), (28_000_000, "0"), (28_000_000, "31mb")] {
+        let configure = format!("CONFIG SET maxmemory {maxmemory} maxmemory-policy allkeys-lru");
+        assert_eq!(redis.ask(&configure), "+OK");
         let flush = move |from: &TcpStream, mut to: &TcpStream| {
             if io::copy(&mut from.take(bytes), &mut to)? == bytes {
                 assert_eq!(Connection::connect(gateway).ask("FLUSHALL"), "+OK");
