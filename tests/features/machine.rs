@@ -100,6 +100,23 @@ fn a_first_node_tells_systemd_that_it_started_while_it_awaits_its_peers() {
 }
 
 #[test]
+fn a_node_stops_although_systemd_reads_no_notification() {
+    let name = format!("sunstar-test-full-{}", std::process::id());
+    let address = SocketAddr::from_abstract_name(&name).unwrap();
+    let (_systemd, other) =
+        (UnixDatagram::bind_addr(&address).unwrap(), || UnixDatagram::unbound().unwrap());
+    // One sender might fill its own buffer first.
+    let senders = std::iter::repeat_with(other).inspect(|it| it.set_nonblocking(true).unwrap());
+    assert!(senders.take_while(|it| it.send_to_addr(b"x", &address).is_ok()).count() > 0);
+    let mut cluster = testbed().prepare(ONE);
+    let node = cluster.node(0);
+    node.config_mut().environment.insert("NOTIFY_SOCKET".into(), format!("@{name}"));
+    node.start();
+    node.await_log("recovered");
+    assert!(node.terminate().success());
+}
+
+#[test]
 fn completions_and_man_pages_cover_nested_commands() {
     for shell in ["bash", "zsh", "fish"] {
         assert!(printed(&["generate", "completions", shell]).contains("decommission"), "{shell}");
