@@ -26,6 +26,9 @@ use sunstar_base::{Micros, NodeId, Term, Time, WallTime};
 /// A follower corrects its log clock backwards by at most the elapsed time over this, far more than hardware drifts.
 const BACKWARD_CORRECTION_DIVISOR: u64 = 200;
 
+/// The most that one reading sets a clock back. After a pause, the first message is as stale as the pause was long.
+const BACKWARD_STEP_MAX: Micros = Micros::from_millis(10);
+
 /// A replica's estimate of its group's log time.
 #[derive(Debug, Default)]
 pub struct LogClock {
@@ -69,7 +72,8 @@ impl LogClock {
     /// Moves the clock towards a `time` that the leader reported: forwards at once, backwards slowly.
     #[inline]
     pub fn approach(&mut self, now: Time, time: WallTime) {
-        let slew = now.since(self.base_local_time).0 / BACKWARD_CORRECTION_DIVISOR;
+        let elapsed = now.since(self.base_local_time);
+        let slew = (elapsed.0 / BACKWARD_CORRECTION_DIVISOR).min(BACKWARD_STEP_MAX.0);
         if slew == 0 {
             return self.observe(now, time);
         }
@@ -161,7 +165,10 @@ mod tests {
     fn a_delayed_time_from_the_leader_moves_the_clock_back_only_slightly() {
         let mut clock = LogClock::default();
         clock.follow(Time(SECOND), WallTime(50 * SECOND));
-        clock.follow(Time(5 * SECOND), WallTime(50 * SECOND));
-        assert_eq!(clock.read(Time(5 * SECOND)), WallTime(54 * SECOND - 20_000));
+        clock.follow(Time(2 * SECOND), WallTime(50 * SECOND));
+        assert_eq!(clock.read(Time(2 * SECOND)), WallTime(51 * SECOND - 5_000));
+        // The replica was paused for an hour, and now reads what was sent before.
+        clock.follow(Time(3_602 * SECOND), WallTime(51 * SECOND));
+        assert_eq!(clock.read(Time(3_602 * SECOND)), WallTime(3_651 * SECOND - 15_000));
     }
 }
