@@ -6,7 +6,7 @@ use super::*;
 fn the_counts_of_pages_follow_every_change_and_its_undoing() {
     let (mut host, mut random) = (TestHost::new(), fastrand::Rng::with_seed(1));
     // For each database, its keys and whether they expire.
-    let mut model: [std::collections::BTreeMap<usize, bool>; 3] = Default::default();
+    let mut model: [BTreeMap<usize, bool>; 3] = Default::default();
     for step in 0..600 {
         let (database, key, before) = (random.u8(..3), random.usize(..40), model.clone());
         let keys = &mut model[usize::from(database)];
