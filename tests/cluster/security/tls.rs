@@ -128,8 +128,10 @@ fn under_load(site: &Site, change: impl FnOnce()) {
                 targets,
                 auth_and_tls: site.access("app", "pw"),
                 workload: Workload::Mixed,
-                key_count: 100,
-                rate: Some(300),
+                // A backlog must drain after a stall, also on a busy machine. On few keys its pipelines would
+                // mostly wait for each other's locks.
+                key_count: 1_000,
+                rate: Some(100),
                 duration: Micros::from_secs(600),
                 ..LoadOptions::default()
             };
