@@ -204,8 +204,14 @@ fn a_restore_fails_and_stays_marked_if_a_client_flushes_early_or_late() {
     target.start_all();
     let mut redis = Connection::connect(gateway);
     // A flush must not pass for eviction either, in a cache that is too small for the backup.
-    for (bytes, maxmemory) in [(2_000_000, "0"), (28_000_000, "0"), (28_000_000, "31mb")] {
-        let configure = format!("CONFIG SET maxmemory {maxmemory} maxmemory-policy allkeys-lru");
+    for (bytes, maxmemory, policy) in [
+        (2_000_000, "0", "noeviction"),
+        (28_000_000, "0", "noeviction"),
+        (2_000_000, "0", "allkeys-lru"),
+        (28_000_000, "0", "allkeys-lru"),
+        (28_000_000, "31mb", "allkeys-lru"),
+    ] {
+        let configure = format!("CONFIG SET maxmemory {maxmemory} maxmemory-policy {policy}");
         assert_eq!(redis.ask(&configure), "+OK");
         let flush = move |from: &TcpStream, mut to: &TcpStream| {
             if io::copy(&mut from.take(bytes), &mut to)? == bytes {
