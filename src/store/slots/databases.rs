@@ -23,9 +23,9 @@ impl SlotTables {
     /// Moves a slot's keys between its page's counts, if its `SWAPDB` mapping has changed.
     pub(super) fn follow_database_map(&mut self, slot: Slot) {
         if self.recorded_database_map(slot) != self.database_map(slot) {
-            self.adjust_page_counts(slot, u64::wrapping_sub);
+            self.adjust_page_counts(slot, u64::strict_sub, u64::wrapping_sub);
             self.copy_database_map(slot);
-            self.adjust_page_counts(slot, u64::wrapping_add);
+            self.adjust_page_counts(slot, u64::strict_add, u64::wrapping_add);
         }
     }
 

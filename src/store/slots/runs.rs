@@ -66,11 +66,17 @@ impl SlotTables {
         sums.fold(0, u64::wrapping_add)
     }
 
-    /// Adds a whole slot's keys to its page's counts, or takes them away, as `adjust` does.
-    pub(super) fn adjust_page_counts(&mut self, slot: Slot, adjust: fn(u64, u64) -> u64) {
+    /// Adds a whole slot's keys to its page's counts, or takes them away, as `adjust` does. Only the number of
+    /// expiring keys may wrap, since scratch tables do not keep it.
+    pub(super) fn adjust_page_counts(
+        &mut self,
+        slot: Slot,
+        adjust: fn(u64, u64) -> u64,
+        adjust_expiring: fn(u64, u64) -> u64,
+    ) {
         for (stored, keys) in (0..).zip(self.stored_sizes(slot)).filter(|(_, keys)| keys.0 > 0) {
             let size = self.page_mut(slot).database_size_mut(slot.position() % PAGE_SLOTS, stored);
-            *size = (adjust(size.0, keys.0), adjust(size.1, keys.1));
+            *size = (adjust(size.0, keys.0), adjust_expiring(size.1, keys.1));
         }
     }
 

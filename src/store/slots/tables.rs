@@ -521,7 +521,7 @@ impl SlotTables {
         {
             changes.invalidate_all();
         }
-        self.adjust_page_counts(slot, u64::wrapping_sub);
+        self.adjust_page_counts(slot, u64::strict_sub, u64::wrapping_sub);
         let table = self.optional_table_mut(slot).take().expect("looked at above");
         self.copy_database_map(slot);
         let sums @ TableTotals {

@@ -131,7 +131,7 @@ impl SlotTables {
                 self.feeds.undo_clear(slot, &table);
                 *self.optional_table_mut(slot) = Some(table);
                 self.copy_database_map(slot);
-                self.adjust_page_counts(slot, u64::wrapping_add);
+                self.adjust_page_counts(slot, u64::strict_add, u64::wrapping_add);
             }
             UndoOp::Inserted => {
                 let entry = self.table_mut(slot).remove(position);
