@@ -66,12 +66,6 @@ impl Collection {
         }
     }
 
-    /// Makes room for `count` more elements, whose names and values have `data_bytes` together.
-    pub fn reserve(&mut self, count: usize, data_bytes: usize) {
-        self.lengths.reserve(count);
-        self.bytes.reserve(data_bytes);
-    }
-
     /// Returns the collection's type.
     pub const fn kind(&self) -> Type {
         self.kind
@@ -271,8 +265,8 @@ impl CollectionBuilder {
             return Ok(());
         }
         if collection.lengths.capacity() == 0 {
-            let data_bytes = string.len().clamp(SMALL_BYTES, *UNDECODED_BYTES.end());
-            collection.reserve(SMALL_ELEMENTS, data_bytes);
+            collection.lengths.reserve(SMALL_ELEMENTS);
+            collection.bytes.reserve(string.len().clamp(SMALL_BYTES, *UNDECODED_BYTES.end()));
         }
         unpack(string, &mut |text| self.push(text)).ok_or(INVALID_COLLECTION)
     }

@@ -42,7 +42,6 @@ pub(crate) fn push_length(out: &mut impl ByteSink, length: usize) {
     push_length_u64(out, length as u64);
 }
 
-#[inline]
 pub(crate) fn push_length_u64(out: &mut impl ByteSink, number: u64) {
     let Ok(length) = u32::try_from(number) else {
         return out.buffer().extend([0x81].into_iter().chain(number.to_be_bytes()));

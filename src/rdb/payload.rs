@@ -16,8 +16,7 @@ use crate::{
 };
 
 /// The maximum number of bytes that a payload adds to its string: type, length, version and checksum.
-const DUMP_OVERHEAD_MAX: usize = 1 + LENGTH_BYTES_MAX + FOOTER_BYTES;
-const LENGTH_BYTES_MAX: usize = 5;
+const DUMP_OVERHEAD_MAX: usize = 1 + 5 + FOOTER_BYTES;
 pub(crate) const FOOTER_BYTES: usize = 2 + 8;
 
 /// The RDB version of Redis 7.2, the newest that both Redis and Valkey accept.
@@ -53,11 +52,7 @@ pub fn write_long_string<'a>(
 pub fn dump_collection(collection: &Collection) -> Vec<u8> {
     let (outline, state) = (collection.summary(), collection.stream_state());
     let code = outline.type_code(state);
-    let length_bytes = 2 * LENGTH_BYTES_MAX * collection.elements().len();
-    let mut payload =
-        Vec::with_capacity(collection.data_bytes() + length_bytes + DUMP_OVERHEAD_MAX);
-    payload.push(code);
-    let needs_redis_8_8 = code == STREAM_V5;
+    let (mut payload, needs_redis_8_8) = (vec![code], code == STREAM_V5);
     outline.write_start(code, &mut payload);
     outline.write_chunk(code, collection.elements_with_expiries(), &mut payload, needs_redis_8_8);
     outline.write_end(code, state, &mut payload);

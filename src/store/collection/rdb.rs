@@ -35,7 +35,6 @@ impl Collection<'_> {
     /// Converts only the elements to their RDB representation, without a stream's counters and groups.
     pub fn elements_to_rdb(&self) -> rdb::Collection {
         let mut out = rdb::Collection::new(self.kind.to_rdb());
-        out.reserve(self.len(), self.data_bytes());
         if let Some(fields) = self.fields() {
             for (field, deadline) in fields {
                 out.push_field_with_expiry(field.name, field.value, deadline);
