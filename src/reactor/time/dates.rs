@@ -56,7 +56,7 @@ impl ClockTimers {
             let log_time = host.log_time(i, now);
             let replica = &host.replicas[i];
             let current = replica.machine.wall_clock_offset();
-            let Some(ahead) = wall_clock_offset(&host.core, replica, log_time, now) else {
+            let Some(ahead) = wall_clock_offset(&host.core, replica, log_time, current, now) else {
                 self.next_wall_clock_check_at = Some(now + CLOCK_OFFSET_RECHECK_DELAY);
                 continue;
             };
@@ -71,11 +71,12 @@ impl ClockTimers {
 }
 
 /// Returns how far the voters' median wall clock is ahead of `log_time`. With two middle clocks, the offset between
-/// them that is nearest to the logged one. `None` while a voter that is up has not reported its clock.
+/// them that is nearest to the `logged` one. `None` while a voter that is up has not reported its clock.
 fn wall_clock_offset(
     core: &CoreState,
     leader: &Replica,
     log_time: WallTime,
+    logged: i64,
     now: Time,
 ) -> Option<i64> {
     let is_reachable = |node: &&NodeId| core.is_reachable(**node);
@@ -86,5 +87,5 @@ fn wall_clock_offset(
     let mut ahead = offsets.collect::<Option<Vec<i64>>>()?;
     ahead.sort_unstable();
     let last = ahead.len().checked_sub(1)?;
-    Some(leader.machine.wall_clock_offset().clamp(ahead[last / 2], ahead[last.div_ceil(2)]))
+    Some(logged.clamp(ahead[last / 2], ahead[last.div_ceil(2)]))
 }
