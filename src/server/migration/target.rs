@@ -163,25 +163,20 @@ impl TargetCluster {
         if let KeyContent::Collection(value) = content
             && !self.is_in_use
             && let Some(call) = collections::whole_command(key, value, expiry_ms)
-            && self.try_write(database, key, call)?
+            && self.try_write(key, in_database(database, call))?
         {
             return Ok(());
         }
         let kinds = iter::once(CommandKind::Call).chain(iter::repeat(CommandKind::NextCall));
-        write.commands().zip(kinds).try_for_each(|(mut call, kind)| {
-            if database != 0 {
-                call = Scope::of(database).around(&call);
-            }
-            self.push_command(kind, key, &call)
-        })
+        write
+            .commands()
+            .zip(kinds)
+            .try_for_each(|(call, kind)| self.push_command(kind, key, &in_database(database, call)))
     }
 
     /// Sends one write at once. Returns false if the target has refused it, as for lack of memory.
-    fn try_write(&mut self, database: u8, key: &[u8], mut call: Vec<u8>) -> Result<bool, Failure> {
+    fn try_write(&mut self, key: &[u8], call: Vec<u8>) -> Result<bool, Failure> {
         let Some(client) = self.client()? else { return Ok(true) };
-        if database != 0 {
-            call = Scope::of(database).around(&call);
-        }
         let ticket = client.submit(Command::Call { key, call: &call, reads: false });
         drop(call);
         match ticket.map_err(ClientError::from).and_then(|ticket| client.wait(ticket)) {
@@ -337,6 +332,10 @@ impl TargetCluster {
         }
         Ok(occupied)
     }
+}
+
+fn in_database(database: u8, call: Vec<u8>) -> Vec<u8> {
+    if database == 0 { call } else { Scope::of(database).around(&call) }
 }
 
 fn await_reply(client: &mut Client, slot: Slot, ticket: Ticket) -> Result<Reply, Failure> {
