@@ -28,8 +28,9 @@ pub(crate) fn prefetch_count<T>(content: &T) {
     prefetch_at(content, RC_COUNTS_BYTES.wrapping_neg());
 }
 
+/// Prefetches the cache line `offset` bytes behind the start of `value`, wherever that ends.
 #[inline]
-fn prefetch_at<T: ?Sized>(value: &T, offset: usize) {
+pub(crate) fn prefetch_at<T: ?Sized>(value: &T, offset: usize) {
     const NEAREST_CACHE: i32 = 0;
     let address = ptr::from_ref(value).cast::<u8>().wrapping_add(offset);
     branches::prefetch_read_data::<u8, NEAREST_CACHE>(address);

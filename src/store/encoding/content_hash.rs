@@ -6,6 +6,8 @@
 
 use sunstar_base::ReplayRules;
 
+use crate::cache::prefetch_at;
+
 const LENGTH_MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 const WORD_MIX: u64 = 0xd6e8_feb8_6659_fd93;
 const FINISH_MIX: u64 = 0xa076_1d64_78bd_642f;
@@ -13,6 +15,9 @@ const KEY_VERSION_MIX: u64 = 0x8f5c_28f5_c28f_5c29;
 const EXPIRY_MIX: u64 = 0xe703_7ed1_a0b4_28db;
 /// The amount added to the hash salt for each 8-byte word, so that a word's hash depends on its position.
 const POSITION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// How far ahead a value is prefetched. A long one has left the nearest caches by the end of its copy.
+const PREFETCH_BYTES: usize = 1 << 10;
 
 /// Hashes `bytes` with `seed`.
 #[inline]
@@ -72,6 +77,7 @@ pub(crate) fn of_value_suffix(key: u64, value: &[u8], position: usize) -> u64 {
     };
     let (fours, rest) = words.as_chunks::<4>();
     for four in fours {
+        prefetch_at(four, PREFETCH_BYTES);
         four.iter().for_each(&mut add);
     }
     rest.iter().for_each(add);
