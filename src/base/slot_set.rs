@@ -42,15 +42,13 @@ impl SlotSet {
 
     /// Returns the number of the first slot from `from` on that is not in the set, or `SLOT_COUNT`.
     pub fn end_of_run(&self, from: Slot) -> u16 {
-        let mut end = from.number();
-        while let Some(word) = self.words.get(usize::from(end / 64)) {
-            let length = (word >> (end % 64)).trailing_ones();
-            end += u16::try_from(length).expect("at most 64");
-            if length == 0 || !end.is_multiple_of(64) {
-                break;
-            }
-        }
-        end
+        let (first, skipped) = (from.position() / 64, from.position() % 64);
+        let words = [self.words[first] | ((1 << skipped) - 1)].into_iter();
+        let mut words = words.chain(self.words[first + 1..].iter().copied()).zip(first..);
+        let end = words.find(|it| it.0 != u64::MAX).map_or(SLOT_COUNT.into(), |(word, number)| {
+            64 * number + word.trailing_ones() as usize
+        });
+        u16::try_from(end).expect("at most the number of slots")
     }
 
     /// How many slots belong to the set.
