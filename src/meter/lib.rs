@@ -177,8 +177,14 @@ pub fn tick(work: u64) {
 #[inline]
 pub fn append_with_yields(out: &mut Vec<u8>, bytes: &[u8]) {
     if bytes.len() <= BYTES_BETWEEN_YIELD_CHECKS {
-        return out.extend_from_slice(bytes);
+        out.extend_from_slice(bytes);
+    } else {
+        append_in_chunks(out, bytes);
     }
+}
+
+#[cold]
+fn append_in_chunks(out: &mut Vec<u8>, bytes: &[u8]) {
     out.reserve(bytes.len());
     for step in bytes.chunks(BYTES_BETWEEN_YIELD_CHECKS) {
         tick(step.len() as u64 / BYTES_PER_INSTRUCTION);
