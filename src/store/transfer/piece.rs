@@ -191,6 +191,15 @@ pub fn format_version(piece: &[u8]) -> Option<u16> {
     piece.first_chunk().copied().map(u16::from_le_bytes)
 }
 
+/// Declares the newest format, so that neither the piece's writer nor its reader searches its values for what older ones lack.
+pub(super) fn use_newest_format(piece: &mut [u8]) {
+    set_format(piece, FORMAT_V7);
+}
+
+fn set_format(piece: &mut [u8], format: u16) {
+    piece[..2].copy_from_slice(&format.to_le_bytes());
+}
+
 pub(crate) fn mark_last_piece(piece: &mut [u8]) {
     piece[FLAGS_OFFSET] |= LAST_PIECE_FLAG;
 }
@@ -233,8 +242,10 @@ impl<'a> EntryChange<'a> {
             let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
             length.to_le_bytes()
         };
-        let format = self.min_format().max(format_version(out).expect("the header is written"));
-        out[..2].copy_from_slice(&format.to_le_bytes());
+        let format = format_version(out).expect("the header is written");
+        if format < FORMAT_V7 {
+            set_format(out, self.min_format().max(format));
+        }
         match *self {
             Self::Put { name, meta: KeyMeta { version, expiry }, format: value_format, value } => {
                 let expires = if expiry == 0 { 0 } else { EXPIRES_FLAG };

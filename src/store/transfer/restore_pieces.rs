@@ -6,7 +6,9 @@ use std::ops::Range;
 
 use sunstar_base::{Index, Slot, WallTime};
 
-use super::piece::{EntryChange, SlotPieceHeader, mark_last_piece, set_hash_after};
+use super::piece::{
+    EntryChange, SlotPieceHeader, mark_last_piece, set_hash_after, use_newest_format,
+};
 use super::streamed_slot::StreamingSlotExport;
 use crate::collection::ValueFormat;
 use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
@@ -207,5 +209,6 @@ fn header(slot: Slot, sequence: u64) -> Vec<u8> {
     };
     let mut bytes = Vec::new();
     header.write(&mut bytes);
+    use_newest_format(&mut bytes);
     bytes
 }
