@@ -200,9 +200,9 @@ impl<'a> SortOptions<'a> {
             space.check_memory(bytes)?;
             // Numeric ties are broken by comparing the elements; `ALPHA` ties keep their original order.
             let key = if self.alphabetic {
-                (0.0, weight, &[][..])
+                (0.0, weight)
             } else {
-                (parse_weight(weight.as_deref())?, None, element)
+                (parse_weight(weight.as_deref())?, Some(element.into()))
             };
             rows.push((key, element));
         }
@@ -210,7 +210,7 @@ impl<'a> SortOptions<'a> {
         let cost = compared * u64::from(len.max(1).ilog2()) / BYTES_PER_INSTRUCTION;
         sunstar_meter::charge_version_gated(cost);
         work::sort_by(&mut rows, |(one, _), (other, _)| {
-            sunstar_meter::tick(one.1.as_ref().map_or(one.2.len(), |it| it.len()) as u64 / 64);
+            sunstar_meter::tick(one.1.as_ref().map_or(0, |it| it.len()) as u64 / 64);
             let order = one.partial_cmp(other).expect("no weight is NaN");
             if self.descending { order.reverse() } else { order }
         });
