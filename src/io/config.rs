@@ -303,11 +303,15 @@ impl NodeConfig {
         self.advertised.as_ref().or_else(|| self.shard_map.node(self.node))
     }
 
-    /// Whether a cluster founded by this node keeps its slots in few groups. It does if a listener acts as a standalone
-    /// Redis, whose clients may combine any keys in one command.
+    /// Whether a cluster founded by this node keeps its slots in few groups. It does if a listener acts as one Redis for several
+    /// groups' keys, since its clients may then combine any of them: a plain listener, or the only node's, unless each core has one.
     pub(super) fn keeps_slots_in_few_groups(&self) -> bool {
-        let mut listeners = self.resp.iter().flat_map(RespConfig::all_listeners);
-        self.auto_placement && listeners.any(|(_, forwards)| forwards)
+        let is_only_master = self.shard_map.nodes.len() == 1 && self.smp > 1;
+        let acts_as_one = |resp: &RespConfig| {
+            resp.all_listeners()
+                .any(|(_, forwards)| forwards || is_only_master && !resp.has_core_ports)
+        };
+        self.auto_placement && self.resp.as_ref().is_some_and(acts_as_one)
     }
 
     /// Returns the number of cores as a `u16`, like a core ID.

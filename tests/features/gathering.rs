@@ -4,7 +4,7 @@ use serde_json::json;
 use sunstar_testbed::wait_until;
 
 use crate::support::gathering::{count_until, status};
-use crate::support::{ONE_SMP2, start_redis};
+use crate::support::{ONE_SMP2, THREE, start_redis};
 
 #[test]
 fn an_operator_gathers_and_spreads_under_load() {
@@ -34,9 +34,16 @@ fn an_operator_gathers_and_spreads_under_load() {
 }
 
 #[test]
+fn the_only_master_of_cluster_clients_starts_gathered() {
+    let (cluster, mut redis) = start_redis(ONE_SMP2, &[]);
+    assert_eq!(count_until(&cluster, &mut redis, "new"), json!([1]));
+}
+
+#[test]
 fn a_cluster_that_was_founded_otherwise_stays_as_it_is() {
-    for at_first in ["--resp-forward=false", "--auto-placement=false"] {
-        let (mut cluster, _) = start_redis(ONE_SMP2, &["--resp-forward", at_first]);
+    for (shape, at_first) in [(THREE, "--resp-forward=false"), (ONE_SMP2, "--auto-placement=false")]
+    {
+        let (mut cluster, _) = start_redis(shape, &["--resp-forward", at_first]);
         cluster.kill_all();
         cluster.set("resp-forward", true);
         cluster.node(0).config_mut().unset("auto-placement");

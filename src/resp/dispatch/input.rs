@@ -281,7 +281,11 @@ impl Gateway {
         self.cx.calls.client.share_stream(false);
         self.cx.fast_path.offered_target = None;
         state.input.executed_since_reply_read += executed.len();
-        self.cx.stats.cross_slot_ordered_commands += state.batch.cross_slot_ordered_count() as u64;
+        // The count tells what spreading would cost. It would end a cluster listener's order if it made further masters.
+        if state.mode().proxies() || self.cx.topology.has_one_endpoint() {
+            self.cx.stats.cross_slot_ordered_commands +=
+                state.batch.cross_slot_ordered_count() as u64;
+        }
         state.save_batch_for_retry(executed);
         state.record_consumed((executed.len() + queued).saturating_sub(state.queued_short_bytes()));
         state.batch.stop_accepting();

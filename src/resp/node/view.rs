@@ -177,6 +177,11 @@ impl TopologyView {
         self.map.group_of(slot)
     }
 
+    /// Whether cluster clients know only one node, wherever the slots are.
+    pub(crate) fn has_one_endpoint(&self) -> bool {
+        self.map.nodes.len() == 1 && !self.has_core_ports()
+    }
+
     pub(crate) fn are_in_one_group(&self, slots: &[Slot]) -> bool {
         let group = self.group_of(slots[0]);
         slots.iter().all(|&slot| self.group_of(slot) == group)

@@ -303,7 +303,7 @@ pub static SETTINGS: &[Setting] = &[
         .field(&SettingField(BOOLEAN, |it| &mut it.node.auto_placement))
         .with_default("true")
         .help(
-            "Keep the keys of a new cluster that forwards Redis commands in as few groups as \
+            "Keep the keys of a new cluster that Redis clients see as one server in as few groups as \
              possible, and spread them when that pays. Add groups for new cores. With --groups the \
              default is false",
         ),
