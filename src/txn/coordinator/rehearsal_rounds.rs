@@ -5,7 +5,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot};
 
 use super::host::{Buffer, Host};
-use super::{Coordinator, LargeReplyStrategy, Phase};
+use super::{Coordinator, LargeReplyStrategy, Phase, push_argument_length};
 use crate::dating::ValidityWindow;
 use crate::encoding::bytes_of;
 use crate::rehearsal::{CommitPlan, Cue};
@@ -140,7 +140,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let mut call = B::from(self.step_prefix(Step::Commit));
         let payload = plan.payloads.first().map_or(&[][..], |(_, body)| body);
         let writers = bytes_of(&plan.writers);
-        call.add_bytes(&call_of([&writers[..], &plan.calls_to_run_at_commit, payload]));
+        call.add_bytes(&call_of([&writers, &plan.calls_to_run_at_commit]));
+        push_argument_length(&mut call, payload.len());
+        call.add_bytes(payload);
         self.append_slot_range_end(&mut call, self.transaction.home);
         (self.phase, self.steps_sent_at) = (Phase::TryingAtHome, host.now());
         (self.rehearsal.commit_plan, self.steps_in_flight) = (Some(plan), 1);

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use sunstar_base::Slot;
-use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_base::call::{arguments_of, call_of};
 use sunstar_commands::{Flags, Id};
 use sunstar_meter::CommandWorkLimits;
 use sunstar_store::indexes::{Lock, LockKind};
@@ -169,7 +169,7 @@ fn finish_prepare(
     let validity = if is_time_set { validity } else { validity.without_bounds() };
     step.end_answer(space, &prepared, validity, reply);
     space.adds_data = adds_data;
-    prepared.encoded_writes = tried?;
+    prepared.encoded_writes = call_of(tried?);
     fits?;
     store_hold_record(space, &prepared, before..before + growth)
 }
@@ -202,14 +202,14 @@ fn only_removes_keys(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
 /// Executes a transaction's requests and appends their replies to `replies`, until one exceeds a limit. Returns the
 /// requests that may write, unless the whole group is prepared at once: then they go to `space.key_usage`. `is_final`
 /// means that the caller will not roll them back.
-pub(crate) fn run_requests(
+pub(crate) fn run_requests<'r>(
     space: &mut Keyspace<'_>,
-    requests: &[&[u8]],
+    requests: &[&'r [u8]],
     mut awaited: AwaitedKeys,
     is_final: bool,
     replies: &mut Reply,
-) -> Outcome<Vec<u8>> {
-    let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
+) -> Outcome<Vec<&'r [u8]>> {
+    let (mut writes, mut buffer) = (Vec::new(), Vec::new());
     let is_grouped = space.lock_state.group_txn_step.is_some();
     if is_grouped {
         prefetch::prefetch_requests(space.tables(), requests);
@@ -224,11 +224,10 @@ pub(crate) fn run_requests(
         }
         // Seed a write's randomness by its index among writes only, so it is the same when commit reruns just those.
         let reads = call.is_read_only();
-        let command_index = if reads { !number } else { written };
+        let command_index = if reads { !number } else { writes.len() as u64 };
         space.set_random_numbers_drawn(command_index << LOG2_RNG_DRAWS_PER_REQUEST);
         if !reads && !is_grouped {
-            push_argument(&mut writes, request);
-            written += 1;
+            writes.push(*request);
         }
         let mut reply = space.new_nested_reply(buffer);
         // At the prepare, skip the dry run of a trailing `FLUSHDB` or `FLUSHALL`, since no later request depends on it.
