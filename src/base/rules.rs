@@ -67,5 +67,7 @@ rules! {
         merges_sets,
         /// Whether `RESTORE` builds a collection from all of its elements at once, and is charged for that.
         restores_in_one_piece,
+        /// Whether a gateway that runs a call on copies of its keys reads those of several slots of a group at once.
+        fetches_by_group,
     }
 }

@@ -97,6 +97,17 @@ fn reads_write_no_log() {
 }
 
 #[test]
+fn a_renamed_value_is_fetched_once() {
+    let fill = "EVAL \"for i = 1, 2000 do redis.call('hset', 'a', i, i) end\" 1 a";
+    let (mut gateways, client) = gateways_after(&[fill]);
+    assert_eq!(count_both(&mut gateways, client, "RENAME a b"), ("+OK".into(), 2, 2));
+    let script =
+        "EVAL \"redis.call('rename', 'b', 'c') return redis.call('copy', 'c', 'a')\" 3 a b c";
+    assert_eq!(count_both(&mut gateways, client, script), (":1".into(), 2, 2));
+    assert_eq!(gateways.say(client, "HLEN a\r\nHLEN b\r\nHLEN c"), ":2000 :0 :2000");
+}
+
+#[test]
 fn an_outdated_fence_costs_one_attempt() {
     let (mut gateways, client) = gateways_after(&[]);
     gateways.lost = Some(b"TRYHOLD");

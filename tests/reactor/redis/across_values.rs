@@ -1,11 +1,13 @@
 //! Commands that take whole values from one group to another. `a`, `b` and `c` belong to three groups.
 
-use sunstar::base::{ConnectionId, NodeId};
+use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
 
 use super::across_scripts::{eval, fill};
 use super::across_time::{integers, skewed};
 use super::rivals::{
-    QUIET, entries, gateway_setups, gateway_setups_with_clients, interrupt, three_groups,
+    QUIET, entries, gateway_setups, gateway_setups_with_clients, interrupt, multi, owner,
+    three_groups,
 };
 use crate::gateways::Gateways;
 
@@ -63,6 +65,109 @@ fn a_script_goes_on_with_a_value_that_it_has_renamed() {
         fill(&mut gateways, client, "RPUSH", "a", MANY);
         assert_eq!(gateways.call(client, &eval(source, "a")), "*3 :1 $4 last $1 2");
         assert_eq!(gateways.call(client, "LLEN a\r\nLLEN b\r\nLLEN c"), ":60000 :0 :49999");
+    }
+}
+
+#[test]
+fn values_that_change_keys_within_one_call_end_up_as_in_one_group() {
+    const STEPS: [&str; 12] = [
+        "RENAME X Y",
+        "RENAME X Y",
+        "RENAMENX X Y",
+        "COPY X Y",
+        "COPY X Y REPLACE",
+        "COPY X Y DB 1 REPLACE",
+        "SELECT N",
+        "MOVE X N",
+        "RPUSH X N",
+        "DEL X",
+        "EXPIRE X N000",
+        "SORT X BY nosort STORE Y",
+    ];
+    let heard = gateway_setups_with_clients(3, [1]).map(|(mut gateways, [client])| {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut round = |_| {
+            gateways.call(client, "SELECT 0\r\nFLUSHALL");
+            fill(&mut gateways, client, "RPUSH", "a", 2_000);
+            fill(&mut gateways, client, "RPUSH", "b", 3_000);
+            let mut step = || {
+                let [x, y] = [(); 2].map(|()| random.choice(["a", "b", "c"]).unwrap());
+                let words = random.choice(STEPS).unwrap().split(' ').map(|word| match word {
+                    "X" => x,
+                    "Y" => y,
+                    "N" => random.choice(["0", "1"]).unwrap(),
+                    "N000" => random.choice(["0", "9000"]).unwrap(),
+                    word => word,
+                });
+                words.collect::<Vec<_>>().join(" ")
+            };
+            let steps: Vec<_> = std::iter::repeat_with(&mut step).take(8).collect();
+            let replies = gateways.call(client, &multi(&steps.join("; ")));
+            let lengths = "LLEN a; LLEN b; LLEN c; PERSIST a; PERSIST b; PERSIST c";
+            let state = multi(&format!("SELECT 0; {lengths}; SELECT 1; {lengths}"));
+            (steps, replies, gateways.call(client, &state))
+        };
+        (0..60).map(&mut round).collect::<Vec<_>>()
+    });
+    let [one, three] = &heard.collect::<Vec<_>>()[..] else { unreachable!("there are two setups") };
+    one.iter().zip(three).for_each(|(one, three)| assert_eq!(one, three));
+}
+
+#[test]
+fn a_large_key_that_has_expired_is_not_renamed() {
+    let (mut gateways, [client]) = three_groups().with_clients_at([1]);
+    let mut replies: Vec<_> = (1..30)
+        .rev()
+        .map(|ms| {
+            fill(&mut gateways, client, "RPUSH", "a", 2_000);
+            gateways.call_and_pass(client, &format!("PEXPIRE a {ms}"), 5);
+            let script = "return {redis.call('copy', 'a', 'b'), redis.call('exists', 'a')}";
+            let reply = gateways.call(client, &eval(script, "a b"));
+            gateways.call(client, "DEL a b");
+            reply
+        })
+        .collect();
+    replies.sort();
+    replies.dedup();
+    assert_eq!(replies, ["*2 :0 :0", "*2 :1 :1"]);
+}
+
+/// Each group's first key moves to the group before it. In the second round the gateway does not know that. In the third,
+/// slots with different clocks are read together.
+#[test]
+fn keys_of_many_slots_are_read_together_wherever_they_are() {
+    let (mut gateways, [client]) = skewed(&[4, 5], 120_000).with_clients_at([1]);
+    for key in 0..300 {
+        gateways.ask(client, &format!("SET w{key} {} EX 100\r\nRPUSH a {key}", 300 - key));
+    }
+    gateways.await_replies(client, 600);
+    let mut keys: Vec<_> = (0..300).map(|it| format!("w{it}")).collect();
+    keys.sort_by_key(|it| Slot::of_key(it.as_bytes()));
+    let moves: Vec<_> = keys
+        .array_windows()
+        .map(|[last, first]| (first, owner(&gateways, last)))
+        .filter(|(first, before)| owner(&gateways, first) != *before)
+        .collect();
+    let script = "local least, most = 1000, 0 for _, key in ipairs(KEYS) do local ttl = redis.call('ttl', key) \
+        least, most = math.min(least, ttl), math.max(most, ttl) end return {least, most}";
+    let ttls = eval(script, &keys.join(" "));
+    for round in 0..3 {
+        gateways.frames.clear();
+        assert_eq!(gateways.call(client, "SORT a BY w* LIMIT 0 2"), "*2 $3 299 $3 298");
+        assert!(round == 1 || gateways.count_sent(b"\0ASK") < 40, "in round {round}");
+        let left = integers(&gateways.call(client, &ttls));
+        assert!(matches!(left[..], [85..=100, 85..=100]), "{left:?} in round {round}");
+        if round > 0 {
+            gateways.update_view();
+            continue;
+        }
+        for (first, to) in &moves {
+            let slots = vec![[Slot::of_key(first.as_bytes()).number(); 2].into()];
+            let master = gateways.cluster.leader(GroupId(0)).unwrap();
+            gateways.cluster.governed(master, &PlacementOperation::Move { slots, to: *to });
+            gateways.pass(1_000);
+            assert_eq!(owner(&gateways, first), *to);
+        }
     }
 }
 

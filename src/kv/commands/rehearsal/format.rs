@@ -93,6 +93,19 @@ pub(super) struct ValuePiece {
     pub(super) bytes: Vec<u8>,
 }
 
+/// A key's value and expiry, encoded for transfer to the slot of a command's destination key.
+#[derive(Default)]
+pub(super) struct EncodedValue {
+    /// The current time and the value's expiry time, both by the clock of the slot that the value is copied from.
+    pub(super) source_time_and_expiry: [u64; 2],
+    /// The flags of `value`, `UPLOADED_VALUE_ENCODING` if that is the name of an upload, or nothing for no value.
+    pub(super) encoding: Vec<u8>,
+    pub(super) value: Vec<u8>,
+    pub(super) total_bytes: u64,
+    /// Whether the value was too large to be copied to the gateway. It is then not decoded there either.
+    pub(super) is_remote: bool,
+}
+
 /// Hashes a key's state in all databases. The hash is equal for two states only if the key is unchanged or absent in both.
 pub(super) fn key_state_hash(tables: &SlotTables, key: &[u8]) -> u64 {
     sunstar_meter::charge_bytes(40, key.len());
@@ -235,6 +248,12 @@ impl KeySummary {
             db_mask,
             values_by_database,
         })
+    }
+}
+
+impl EncodedValue {
+    pub(super) const fn exists(&self) -> bool {
+        !self.encoding.is_empty()
     }
 }
 

@@ -19,7 +19,9 @@ use sunstar_store::table::{Entry, entry_cost};
 use super::format::{QUERY_RUN_WITHOUT_SLOT_CHECK, Response};
 use super::participants::encode_query;
 use super::run::{RehearsalRun, empty_state};
-use super::value_transfer::{ValueLocation, encode_for_destination, remove_source, store_value};
+use super::value_transfer::{
+    ValueLocation, encode_for_destination, encode_key_for_destination, remove_source, store_value,
+};
 use crate::calls::arguments::arg_eq;
 use crate::calls::failure::UNREADABLE_STEP;
 use crate::calls::keyspace::DatabaseKey;
@@ -100,8 +102,12 @@ impl MultiSlotExecutor<'_> {
         let named =
             options.rev().find(|it| arg_eq(it[0], "DB")).and_then(|it| database_of(it[1]).ok());
         let to = DatabaseKey { database: named.unwrap_or(self.database), key: args[2] };
-        for DatabaseKey { database, key } in [from, to] {
-            if parse_int(&self.run_on_key(database, &[b"EXISTS", key])?) > 0 {
+        for at @ DatabaseKey { database, key } in [from, to] {
+            let exists = match self.run.remote_key_exists(at)? {
+                Some(exists) => exists,
+                None => parse_int(&self.run_on_key(database, &[b"EXISTS", key])?) > 0,
+            };
+            if exists {
                 self.keyspace().in_database(database, |space| space.put(key, &[], 0));
             }
         }
@@ -109,18 +115,11 @@ impl MultiSlotExecutor<'_> {
         if self.keyspace().in_database(to.database, |space| !is_key_written(space.entry(to.key))) {
             return Ok(());
         }
-        let source = match self.run.remote_key_bytes(from.key) {
-            Some(_) => ValueLocation::Remote(from.key, from),
-            None => ValueLocation::Local(
-                self.run.local_entry(from.database, from.key),
-                self.run.execution_context(from.key).slot_time_ms(),
-            ),
-        };
-        let encoded = encode_for_destination(self.run, &source, to.key)?;
+        let encoded = encode_key_for_destination(self.run, from, to.key)?;
         if args.id() != Id::COPY {
             remove_source(self.run, from, args)?;
         }
-        store_value(self.run, to, encoded, args)
+        store_value(self.run, to, &encoded, args)
     }
 
     /// Runs a command such as `SUNIONSTORE` where its source keys are, on temporary copies, and then sends the result
@@ -140,7 +139,7 @@ impl MultiSlotExecutor<'_> {
         reply.push_raw(&replies.pop().ok_or(UNREADABLE_STEP)??);
         let encoded =
             encode_for_destination(run, &ValueLocation::Remote(sources[0], target), target.key)?;
-        store_value(run, target, encoded, args)
+        store_value(run, target, &encoded, args)
     }
 
     /// Runs `SORT` on a large remote key. With `LIMIT`, the key's group sorts it and sends only the selected elements.
@@ -197,7 +196,12 @@ impl MultiSlotExecutor<'_> {
             if entry.is_none() || is_key_written(entry.as_ref()) {
                 let location = ValueLocation::Local(entry, self.run.groups.timestamp_ms());
                 let encoded = encode_for_destination(self.run, &location, key)?;
-                store_value(self.run, DatabaseKey { database: self.database, key }, encoded, args)?;
+                store_value(
+                    self.run,
+                    DatabaseKey { database: self.database, key },
+                    &encoded,
+                    args,
+                )?;
             }
         }
         Ok(())

@@ -31,6 +31,9 @@ const ALL_LOCKED_ROUND_TRIP_COST: u64 = 2_000;
 /// The bytes to allow for headers in each request by which the gateway queries a slot's keys.
 const ENVELOPE_BYTES: usize = 160;
 
+/// Queries for keys of several slots share a request up to this size. That is about 100 keys, whose values fit a frame.
+const SHARED_QUERY_BYTES_MAX: usize = 4 << 10;
+
 /// How often a transaction may restart because its timestamp is too old. Without a limit, one that uses different keys
 /// on each run could restart forever.
 const TIMESTAMP_RETRIES_MAX: u32 = 2;
@@ -145,6 +148,43 @@ impl Participants {
 
     pub(super) fn participant(&mut self, slot: Slot) -> &mut Participant {
         self.by_slot.entry(slot).or_default()
+    }
+
+    /// Adds the query `name key rest…` for each of `keys`, which are sorted by slot. Returns the slot that is asked for each.
+    ///
+    /// A slot answers for the next ones of its group too. If it lacks one, the run is stale, and the next asks each by itself.
+    pub(super) fn push_key_queries(
+        &self,
+        queries: &mut Queries,
+        name: &[u8],
+        keys: &[&[u8]],
+        rest: &[&[u8]],
+    ) -> Vec<Slot> {
+        let RehearsalConfig { rules, group_of, .. } = &self.config;
+        let may_share = rules.fetches_by_group() && !self.has_ranges() && self.retry_count == 0;
+        let mut asked = Vec::<Slot>::with_capacity(keys.len());
+        for key in keys {
+            let slot = self.slot_of(key);
+            let shared = asked.last().copied().filter(|last| {
+                may_share
+                    && group_of(*last) == group_of(slot)
+                    && queries[last].len() < SHARED_QUERY_BYTES_MAX
+            });
+            let slot = *asked.push_mut(shared.unwrap_or(slot));
+            let query = call_of([name, key].iter().chain(rest));
+            push_argument(queries.entry(slot).or_default(), &query);
+        }
+        asked
+    }
+
+    /// Gives `slot` the clock of the slot that was `asked` for it, of which its own is `skew_ms` ahead.
+    pub(super) fn share_clock(&mut self, asked: Slot, slot: Slot, skew_ms: i64) {
+        let Participant { first_clock_sample, last_response_ms, .. } = *self.participant(asked);
+        let skewed =
+            |it: ClockSample| ClockSample { wall_offset_ms: it.wall_offset_ms - skew_ms, ..it };
+        let own = self.participant(slot);
+        own.first_clock_sample = own.first_clock_sample.or(first_clock_sample.map(skewed));
+        own.last_response_ms = last_response_ms;
     }
 
     /// Chooses the run's timestamp: the latest clock reading of the slots queried so far, ignoring skewed clocks.

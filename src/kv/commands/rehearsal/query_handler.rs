@@ -170,21 +170,9 @@ impl QueryHandler<'_> {
         let (slot, tables) = (space.slot, space.tables());
         let response = match *query {
             [QUERY_FETCH_KEY, key, bytes_max] => {
-                // Record an access for eviction in every database, because the database that the commands will use is
-                // unknown here.
-                if tables.tracks_usage() {
-                    for (database, _) in tables.find_in_dbs(Slot::of_key(key), key) {
-                        let name = Name { database, ..Name::of_user_key(key) };
-                        tables.touch(Location { slot: Slot::of_key(key), hash: name.hash() }, name);
-                    }
-                    tables.protect_key_from_eviction(Slot::of_key(key), key);
-                }
-                describe_key(space, key, number(bytes_max)?)
+                describe_key(space, key, number(bytes_max)?, record_access)
             }
-            [QUERY_CHECK_KEY, key] => {
-                record_expiry_use(space, key);
-                describe_key(space, key, 0)
-            }
+            [QUERY_CHECK_KEY, key] => describe_key(space, key, 0, record_expiry_use),
             [QUERY_CHECK_WATCH, key, sign] => {
                 let is_unchanged = space.in_scope(Slot::of_key(key), Scope::default(), |space| {
                     watch::is_unchanged(space, key, sign)
@@ -315,12 +303,36 @@ pub(super) fn execute_request(space: &mut Keyspace<'_>, ordinal: u64, request: &
     Ok(reply.into_bytes())
 }
 
-/// Returns a key's encoded `KeySummary`. A lock conflict is recorded instead of failing the query, so that the rehearsal
-/// waits for all its keys at once.
-fn describe_key(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
-    space.check_key(key)?;
-    _ = space.check_key_lock(key, LockMode::Shared);
-    Ok(KeySummary::new(space.tables(), space.slot, key, bytes_max).to_bytes())
+/// Returns the encoded `KeySummary` of a key in any slot of the group, and has `record` note its use. A lock conflict is
+/// recorded instead of failing the query, so that the rehearsal waits for all its keys at once.
+fn describe_key(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+    bytes_max: u64,
+    record: fn(&Keyspace<'_>, &[u8]),
+) -> Response {
+    let (asked, slot) = (space.slot, Slot::of_key(key));
+    space.check_key_length(key)?;
+    if slot != asked && !space.tables().serves_slot(slot) {
+        return Err(STALE_QUERY_ERROR);
+    }
+    space.in_scope(slot, space.scope, |space| {
+        record(space, key);
+        _ = space.check_key_lock(key, LockMode::Shared);
+    });
+    Ok(KeySummary::new(space.tables(), asked, key, bytes_max).to_bytes())
+}
+
+/// Records an access for eviction in every database, because the one that the commands will use is unknown here.
+fn record_access(space: &Keyspace<'_>, key: &[u8]) {
+    let (slot, tables) = (space.slot, space.tables());
+    if tables.tracks_usage() {
+        for (database, _) in tables.find_in_dbs(slot, key) {
+            let name = Name { database, ..Name::of_user_key(key) };
+            tables.touch(Location { slot, hash: name.hash() }, name);
+        }
+        tables.protect_key_from_eviction(slot, key);
+    }
 }
 
 /// Looks up the expiry of the key and its hash fields only for the side effect: if any expired after the last log

@@ -5,6 +5,7 @@
 //! twice the optimum.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::DATABASES;
@@ -20,7 +21,7 @@ use sunstar_txn::encoding::take_word;
 
 use super::cache::CachedValues;
 use super::format::{
-    KeySummary, QUERY_CHECK_KEY, QUERY_DESCRIBE_KEY, QUERY_FETCH_KEY, QUERY_LOAD_KEY,
+    EncodedValue, KeySummary, QUERY_CHECK_KEY, QUERY_DESCRIBE_KEY, QUERY_FETCH_KEY, QUERY_LOAD_KEY,
     QUERY_RUN_COMMAND, QUERY_VALUE_PIECE, Response, VALUE_PIECE_BYTES, ValuePiece, key_state_hash,
 };
 use super::participants::{Participants, Queries, ReadSource, encode_query, push_query};
@@ -46,7 +47,7 @@ const FETCH_BYTES_MAX: u64 = 8 << 20;
 const FETCH_BUDGET_PER_KEY_MIN: u64 = 256;
 
 /// The memory overhead per tracked key, excluding its name.
-const KEY_INFO_BYTES: usize = 128;
+const KEY_INFO_BYTES: usize = 160;
 
 /// How many copies of a write the gateway holds: in the rehearsal, in the prepare request's body, and in the request.
 const WRITE_MEMORY_FACTOR: usize = 3;
@@ -93,6 +94,23 @@ struct KeyInfo {
     is_large: bool,
     /// For a key not copied to the gateway: its size, and the round trips spent on running its commands remotely.
     size_and_round_trips: Option<(u64, u64)>,
+    /// What is known of such a key without asking its slot. Whatever changes the key there, or leaves it there, sets this.
+    remote_state: RemoteState,
+}
+
+enum RemoteState {
+    /// The key is in these databases, and nothing of it expires before this time of its slot.
+    Described { db_mask: u16, first_expiry_ms: u64 },
+    /// The run's last write to the key has stored this whole value in a database, or removed the key there.
+    Replaced { database: u8, value: Rc<EncodedValue> },
+}
+
+impl RemoteState {
+    const fn described(found: &KeySummary) -> Self {
+        let [passed, upcoming] = found.expiry_free_interval;
+        let first_expiry_ms = if passed == 0 { upcoming } else { 0 };
+        Self::Described { db_mask: found.db_mask, first_expiry_ms }
+    }
 }
 
 /// Creates an empty temporary keyspace at time `now_ms`. If its values will be sent to a group without re-encoding,
@@ -206,8 +224,8 @@ impl RehearsalRun {
     /// Fetches the metadata of `keys`, and their values if small. `queries` are always sent in the same round trip.
     pub(super) fn fetch_keys(&mut self, keys: &[&[u8]], mut queries: Queries) -> Outcome {
         let named: Vec<_> = keys.iter().filter(|key| !self.has_key_info(key)).collect();
-        let mut keys = named.clone();
-        keys.sort_unstable_by_key(|key| (self.groups.slot_of(key), **key));
+        let mut keys: Vec<_> = named.iter().map(|key| **key).collect();
+        keys.sort_by_cached_key(|&key| (self.groups.slot_of(key), key));
         keys.dedup();
         let (name, target) = if self.groups.has_ranges() {
             (QUERY_DESCRIBE_KEY, ReadSource::KeyCopies)
@@ -217,16 +235,18 @@ impl RehearsalRun {
         let bytes_max = (FETCH_BYTES_MAX / keys.len().max(1) as u64)
             .max(FETCH_BUDGET_PER_KEY_MIN)
             .min(self.round_trip_cost_bytes());
-        for key in &keys {
-            let slot_queries = queries.entry(self.groups.slot_of(key)).or_default();
-            push_query(slot_queries, &[name, key, &bytes_max.to_le_bytes()]);
-        }
+        let asked =
+            self.groups.push_key_queries(&mut queries, name, &keys, &[&bytes_max.to_le_bytes()]);
         let replies = self.groups.query(target, queries)?;
-        for (key, response) in keys.into_iter().zip(replies) {
-            let found = KeySummary::decode(&response?).ok_or(UNREADABLE_STEP)?;
+        for ((key, asked), response) in keys.into_iter().zip(asked).zip(replies) {
+            let mut found = KeySummary::decode(&response?).ok_or(UNREADABLE_STEP)?;
+            let slot = self.groups.slot_of(key);
+            if slot != asked {
+                self.groups.share_clock(asked, slot, std::mem::take(&mut found.slot_clock_skew_ms));
+            }
             let timestamp_lag_ms = match found.expiry_free_interval {
                 [_, u64::MAX] => 0,
-                _ => self.groups.timestamp_lag_ms(self.groups.slot_of(key)),
+                _ => self.groups.timestamp_lag_ms(slot),
             };
             let info = KeyInfo {
                 state_hash: found.state_hash,
@@ -238,6 +258,7 @@ impl RehearsalRun {
                 has_remote_copy: self.groups.has_ranges(),
                 is_large: !found.has_value_for_each_db(),
                 size_and_round_trips: Some((0, 0)),
+                remote_state: RemoteState::described(&found),
             };
             self.keys.insert(key.to_vec(), info);
             self.key_info_bytes += KEY_INFO_BYTES + key.len();
@@ -389,6 +410,30 @@ impl RehearsalRun {
         Ok(response)
     }
 
+    /// Returns whether a key exists, if that is known of a remote one. Marks it as used.
+    pub(super) fn remote_key_exists(&mut self, at: DatabaseKey<'_>) -> Outcome<Option<bool>> {
+        self.fetch_and_mark_used(at.database, &[at.key])?;
+        let now_ms = self.execution_context(at.key).slot_time_ms();
+        Ok(self.remote_key_bytes(at.key).and_then(|_| match self.keys[at.key].remote_state {
+            RemoteState::Described { db_mask, first_expiry_ms } => {
+                (now_ms < first_expiry_ms).then_some(db_mask >> at.database & 1 == 1)
+            }
+            RemoteState::Replaced { .. } => self.replaced_value(at).map(|it| it.exists()),
+        }))
+    }
+
+    /// Returns the value that the run's last write has given to a remote key, if that was a whole one.
+    pub(super) fn replaced_value(&self, at: DatabaseKey<'_>) -> Option<Rc<EncodedValue>> {
+        let info = &self.keys[at.key];
+        let RemoteState::Replaced { database, value } = &info.remote_state else { return None };
+        (info.size_and_round_trips.is_some() && *database == at.database).then(|| value.clone())
+    }
+
+    pub(super) fn set_replaced_value(&mut self, at: DatabaseKey<'_>, value: Rc<EncodedValue>) {
+        self.key_info_mut(at.key).remote_state =
+            RemoteState::Replaced { database: at.database, value };
+    }
+
     pub(super) fn execute_locally(
         &mut self,
         keys: &[&[u8]],
@@ -533,6 +578,7 @@ impl RehearsalRun {
     /// Replaces the gateway's copy of a key with the values that its slot has reported.
     fn replace_local_key_copy(&mut self, key: &[u8], found: &KeySummary) -> Outcome {
         self.drop_local_key_copy(key, found.size);
+        self.key_info_mut(key).remote_state = RemoteState::described(found);
         if found.has_value_for_each_db() {
             self.key_info_mut(key).size_and_round_trips = None;
             for (database, part) in &found.values_by_database {
@@ -594,14 +640,12 @@ impl RehearsalRun {
     /// Reads all used keys again. If none has changed, the values that the run saw were all current at one instant
     /// between the two reads, however stale the first reads were.
     pub(super) fn validate_reads(&mut self) -> Outcome<bool> {
-        let (mut keys, mut queries) =
-            (self.used_keys().cloned().collect::<Vec<_>>(), Queries::new());
+        let (used, mut queries) = (self.used_keys().cloned().collect::<Vec<_>>(), Queries::new());
+        let mut keys: Vec<_> = used.iter().map(Vec::as_slice).collect();
         keys.sort_by_cached_key(|key| Slot::of_key(key));
-        for key in &keys {
-            push_query(queries.entry(Slot::of_key(key)).or_default(), &[QUERY_CHECK_KEY, key]);
-        }
+        self.groups.push_key_queries(&mut queries, QUERY_CHECK_KEY, &keys, &[]);
         let replies = self.groups.query(ReadSource::LatestCommitted, queries)?;
-        for (key, response) in keys.iter().zip(replies) {
+        for (key, response) in keys.into_iter().zip(replies) {
             let (found, info) =
                 (KeySummary::decode(&response?).ok_or(UNREADABLE_STEP)?, &self.keys[key]);
             // A missing key may have been created and deleted since the read, so check that its slot deleted no key.

@@ -1,5 +1,7 @@
 //! Transfers a value to a command's destination key: from the gateway, or in parts from another slot.
 
+use std::rc::Rc;
+
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_store::collection::ValueDiffCursor;
@@ -7,7 +9,7 @@ use sunstar_store::table::records::temp_txn_value_record_name;
 use sunstar_store::table::{Entry, entry_cost};
 use sunstar_txn::rehearsal::Cue;
 
-use super::format::{PREPARE_PIECE_TAG, QUERY_LOAD_UPLOADED_VALUE, ValuePiece};
+use super::format::{EncodedValue, PREPARE_PIECE_TAG, QUERY_LOAD_UPLOADED_VALUE, ValuePiece};
 use super::participants::{RESTART_RUN_ERROR, push_query};
 use super::run::{RehearsalRun, run_unmetered};
 use crate::calls::keyspace::DatabaseKey;
@@ -26,16 +28,27 @@ pub(super) enum ValueLocation<'a> {
     Remote(&'a [u8], DatabaseKey<'a>),
 }
 
-/// A key's value and expiry, encoded for transfer to the slot of a command's destination key.
-#[derive(Default)]
-pub(super) struct EncodedValue {
-    /// The current time and the value's expiry time, both by the clock of the slot that the value is copied from.
-    source_time_and_expiry: [u64; 2],
-    encoding: Vec<u8>,
-    value: Vec<u8>,
-    total_bytes: u64,
-    /// Whether the value was too large to be copied to the gateway. It is then not decoded there either.
-    is_remote: bool,
+/// Encodes the value of the key `source` for storing at the key `target`. One that the run has stored itself is not fetched back.
+pub(super) fn encode_key_for_destination(
+    run: &mut RehearsalRun,
+    source: DatabaseKey<'_>,
+    target: &[u8],
+) -> Outcome<Rc<EncodedValue>> {
+    // An upload serves only its own slot, and only once.
+    if let Some(value) =
+        run.replaced_value(source).filter(|it| it.encoding != UPLOADED_VALUE_ENCODING)
+    {
+        sunstar_meter::charge_bytes(0, value.value.len());
+        return Ok(value);
+    }
+    let location = match run.remote_key_bytes(source.key) {
+        Some(_) => ValueLocation::Remote(source.key, source),
+        None => ValueLocation::Local(
+            run.local_entry(source.database, source.key),
+            run.execution_context(source.key).slot_time_ms(),
+        ),
+    };
+    encode_for_destination(run, &location, target)
 }
 
 /// Encodes a value for storing at the key `target`. A large value is uploaded to that key's slot in pieces, so that the
@@ -44,12 +57,12 @@ pub(super) fn encode_for_destination(
     run: &mut RehearsalRun,
     source: &ValueLocation<'_>,
     target: &[u8],
-) -> Outcome<EncodedValue> {
+) -> Outcome<Rc<EncodedValue>> {
     let (slot, mut at) = (run.groups.slot_of(target), Some(ValueDiffCursor::default()));
     let number = run.groups.participant(slot).uploaded_value_count;
     let mut encoded = EncodedValue::default();
     loop {
-        let is_first = encoded.encoding.is_empty();
+        let is_first = !encoded.exists();
         let (part, now_ms) = match source {
             ValueLocation::Local(entry, now_ms) => {
                 let remaining = entry.as_ref().zip(at);
@@ -63,14 +76,14 @@ pub(super) fn encode_for_destination(
             ),
         };
         let Some((ValuePiece { expiry, flags, is_last, bytes }, cost)) = part else {
-            return Ok(encoded);
+            return Ok(encoded.into());
         };
         sunstar_meter::charge_bytes(0, bytes.len());
         (encoded.source_time_and_expiry, encoded.total_bytes) =
             ([now_ms, expiry], encoded.total_bytes + bytes.len() as u64);
         encoded.is_remote = matches!(source, ValueLocation::Remote(..));
         if is_first && is_last {
-            return Ok(EncodedValue { encoding: vec![flags], value: bytes, ..encoded });
+            return Ok(EncodedValue { encoding: vec![flags], value: bytes, ..encoded }.into());
         }
         let mut head = number.to_le_bytes().to_vec();
         if is_first && run.groups.config.rules.announces_staged_cost() {
@@ -85,7 +98,7 @@ pub(super) fn encode_for_destination(
         if is_last {
             run.groups.participant(slot).uploaded_value_count += 1;
             let value = temp_txn_value_record_name(run.groups.config.nonce, number);
-            return Ok(EncodedValue { value, ..encoded });
+            return Ok(EncodedValue { value, ..encoded }.into());
         }
     }
 }
@@ -94,13 +107,15 @@ pub(super) fn encode_for_destination(
 pub(super) fn store_value(
     run: &mut RehearsalRun,
     target: DatabaseKey<'_>,
-    EncodedValue { source_time_and_expiry, encoding, value, total_bytes, is_remote }: EncodedValue,
+    encoded: &Rc<EncodedValue>,
     args: Args<'_>,
 ) -> Outcome {
+    let EncodedValue { source_time_and_expiry, ref encoding, ref value, total_bytes, is_remote } =
+        **encoded;
     if encoding == UPLOADED_VALUE_ENCODING {
         let slot = run.groups.slot_of(target.key);
         let key_loads = &mut run.groups.participant(slot).pending_key_loads;
-        push_query(key_loads, &[QUERY_LOAD_UPLOADED_VALUE, &value]);
+        push_query(key_loads, &[QUERY_LOAD_UPLOADED_VALUE, value]);
     }
     if is_remote
         || encoding == UPLOADED_VALUE_ENCODING
@@ -110,8 +125,8 @@ pub(super) fn store_value(
     }
     let source_time_and_expiry = source_time_and_expiry.map(u64::to_le_bytes);
     let request =
-        [STORE_VALUE_REQUEST, target.key, source_time_and_expiry.as_flattened(), &encoding, &value];
-    record_write_for_commit(run, target, &request, args)
+        [STORE_VALUE_REQUEST, target.key, source_time_and_expiry.as_flattened(), encoding, value];
+    replace_value(run, target, encoded.clone(), &request, args)
 }
 
 pub(super) fn remove_source(
@@ -119,18 +134,21 @@ pub(super) fn remove_source(
     source: DatabaseKey<'_>,
     args: Args<'_>,
 ) -> Outcome {
-    record_write_for_commit(run, source, &[REMOVE_KEY_REQUEST, source.key], args)
+    replace_value(run, source, Rc::default(), &[REMOVE_KEY_REQUEST, source.key], args)
 }
 
-/// Queues a write to run when the transaction commits. It always replies `OK`, so the key's group is not asked now.
-fn record_write_for_commit(
+/// Queues the write `head` to run when the transaction commits, which leaves `target` with `value`. It always replies `OK`,
+/// so the key's group is not asked now.
+fn replace_value(
     run: &mut RehearsalRun,
     target: DatabaseKey<'_>,
+    value: Rc<EncodedValue>,
     head: &[&[u8]],
     args: Args<'_>,
 ) -> Outcome {
     let request = Scope::of(target.database).call_of(head.iter().chain(args.all));
     if run.remote_key_bytes(target.key).is_some() {
+        run.set_replaced_value(target, value);
         run.record_write(&[target.key], &request, OK_REPLY, false)
     } else {
         run.execute_locally(&[target.key], &request, true).map(drop)

@@ -250,10 +250,12 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
         let &mut Steps { bulk_len_max, call_bytes_max, .. } = self.steps;
+        let map = self.steps.topology.map.clone();
         let setting = RehearsalConfig {
             nonce: it.nonce,
             home_slot: it.home,
             slot_ranges: ranges.cloned(),
+            group_of: Rc::new(move |slot| map.group_of(slot)),
             string_bytes_max: bulk_len_max,
             call_bytes_max,
             rules: self.steps.rules.into(),

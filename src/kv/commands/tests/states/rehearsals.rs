@@ -1,10 +1,11 @@
 //! A test gateway that runs one cross-group call, with the real coordinator and no delays.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use sunstar_base::call::call_of;
 use sunstar_base::limits::CALL_MAX;
-use sunstar_base::{ClusterVersion, Micros, Slot, Time, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
 use sunstar_txn::rehearsal::{Cue, MessagesBySlot};
 use sunstar_txn::{EACH, Keepers, SlotRanges, Transaction};
@@ -132,6 +133,7 @@ impl Host<Vec<u8>> for TestGateway {
             nonce: it.nonce,
             home_slot: it.home,
             slot_ranges: ranges.cloned(),
+            group_of: Rc::new(|slot| GroupId(slot.number().into())),
             string_bytes_max: usize::MAX,
             call_bytes_max: CALL_MAX,
             rules: sunstar_base::ReplayRules::NEWEST,
