@@ -125,6 +125,7 @@ const INTERNAL: &[&str] = &[
     "kv/commands/rehearsal/driver.rs ATTEMPTS_MAX",
     "kv/commands/rehearsal/driver.rs CHARGED_ROUND_TRIP_TIME_MAX",
     "kv/commands/rehearsal/driver.rs CONTENDED_BATCH_WORK_MAX",
+    "kv/commands/rehearsal/participants.rs SHARED_QUERY_BYTES_MAX",
     "kv/commands/rehearsal/participants.rs TIMESTAMP_RETRIES_MAX",
     "kv/commands/rehearsal/key_scan.rs LOCAL_KEY_COPIES_MAX",
     "kv/commands/rehearsal/key_scan.rs KEYS_SEARCHED_IN_LISTING_MAX",
