@@ -171,7 +171,7 @@ fn a_restored_slot_keeps_expiry_times_and_once_results() {
     let refusal = load_piece(&mut new_machine(ClusterVersion::SECOND), 1, &pieces[0]);
     assert!(refusal.starts_with("-ERR unknown command"), "{refusal}");
     // On the target, the wall-clock time 2,000 ms corresponds to the log time 52,000 ms.
-    let mut target = new_machine(ClusterVersion::THIRD);
+    let mut target = new_machine(ClusterVersion::OLDEST_SERVED);
     target.set_wall_clock_offset(-50_000_000);
     run_command(&mut target, 52_000, "SET {a}old x");
     assert!(load_piece(&mut target, 52_000, &raw).starts_with("-ERR bad piece"), "it holds a mark");
