@@ -63,13 +63,6 @@ pub(crate) fn size_of_key(expiry: Option<u64>) -> DatabaseSize {
     (expiry.is_some().into(), (expiry > Some(0)).into())
 }
 
-/// Replaces one key's share of a database's `size`. Only the number of expiring keys may wrap, since scratch tables do not
-/// keep it.
-#[inline]
-pub(crate) const fn replace_key_in(size: &mut DatabaseSize, [old, new]: [DatabaseSize; 2]) {
-    *size = (size.0 + new.0 - old.0, size.1.wrapping_add(new.1).wrapping_sub(old.1));
-}
-
 impl DatabaseStats {
     /// Updates a database's counts of keys and TTLs. `expiries` is the key's `[old, new]` expiry; `None` if absent.
     #[inline]
@@ -82,7 +75,7 @@ impl DatabaseStats {
             self.swapdb_slot_count = self.swapdb_slot_count + new.0 - old.0;
         } else if !name.is_internal && old != new {
             let size = &mut self.sizes_by_slot.entry(slot).or_default()[usize::from(name.database)];
-            replace_key_in(size, [old, new]);
+            *size = (size.0 + new.0 - old.0, size.1 + new.1 - old.1);
         }
     }
 

@@ -23,7 +23,7 @@ use crate::allocation::MemoryCost;
 use crate::effects::{EventRecorder, KeyChangeLog};
 use crate::indexes::{
     DatabaseStats, ExpiryIndex, FeedIndex, LockIndex, PreparedTxnIndex, SlotClockOffsets,
-    SlotLockIndex, replace_key_in, size_of_key,
+    SlotLockIndex, size_of_key,
 };
 use crate::table::{
     Deadlines, Entry, Location, Name, SECTION_LEN, Table, TableTotals, scan_order_position,
@@ -323,7 +323,7 @@ impl SlotTables {
         {
             let size =
                 self.page_mut(slot).database_size_mut(slot.position() % PAGE_SLOTS, name.database);
-            replace_key_in(size, [old, new]);
+            *size = (size.0 + new.0 - old.0, size.1.wrapping_add(new.1).wrapping_sub(old.1));
         }
     }
 
