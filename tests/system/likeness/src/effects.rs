@@ -63,9 +63,7 @@ pub(crate) fn compare(
     let mut theirs = Side::new(servers.redis()?, servers.redis()?)?;
     let mut agreed = 0;
     for _ in 0..count.div_ceil(ROUND) {
-        // In one pipeline, the scripts' events could exceed a group's backlog, which disconnects the listener.
-        let fills = fill(&mut rng).into_iter().map(|line| vec![line]);
-        let calls = fills.chain((0..ROUND).map(|_| call(&mut rng)));
+        let calls = [fill(&mut rng)].into_iter().chain((0..ROUND).map(|_| call(&mut rng)));
         for lines in calls {
             let (node, redis) = (ours.ask(&lines)?, theirs.ask(&lines)?);
             if node != redis {
