@@ -18,9 +18,6 @@ unsafe extern "C" {
 /// The alignment of every mimalloc block. Requesting it explicitly would use a slower path that pads the block.
 const MIN_ALIGN: usize = 8;
 
-/// The largest block that mimalloc counts as small.
-const SMALL_BYTES_MAX: usize = 1 << 10;
-
 /// The least that mimalloc returns to the OS at once: its smallest page.
 const PURGE_KIB_MIN: c_long = 64;
 
@@ -47,12 +44,7 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if layout.align() <= MIN_ALIGN {
             // SAFETY: the function takes any size, and `MiMalloc` frees and resizes its blocks.
-            let block = unsafe { mi_malloc(layout.size()) };
-            if layout.size() <= SMALL_BYTES_MAX && !block.is_null() {
-                // SAFETY: mimalloc has just handed it out.
-                unsafe { prefetch_next_block(block.cast()) };
-            }
-            return block.cast();
+            return unsafe { mi_malloc(layout.size()) }.cast();
         }
         delegate!(layout, alloc(layout))
     }
@@ -75,20 +67,6 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         delegate!(layout, realloc(block, layout, size))
     }
-}
-
-/// Prefetches the block that the next allocation of this size gets, whose address mimalloc leaves in the first word of `block`.
-///
-/// mimalloc uses up a page before it reuses a block, so even a short-lived block has left the cache when its turn comes
-/// again. Were the word anything else, the prefetch would only be wasted.
-///
-/// # Safety
-/// `block` is a small block that mimalloc has just handed out.
-#[inline]
-unsafe fn prefetch_next_block(block: *const *const u8) {
-    const NEAREST_CACHE: i32 = 0;
-    // SAFETY: every block has an aligned word, which mimalloc has written to link it into a list of free blocks.
-    branches::prefetch_read_data::<u8, NEAREST_CACHE>(unsafe { block.read_volatile() });
 }
 
 /// Has mimalloc keep free pages for a minute, and then return them to the OS without waiting for a whole huge page to be free.
