@@ -69,5 +69,7 @@ rules! {
         restores_in_one_piece,
         /// Whether a gateway that runs a call on copies of its keys reads those of several slots of a group at once.
         fetches_by_group,
+        /// Whether `SWAPDB` renumbers the databases of 64 neighbouring slots with one record.
+        swaps_pages,
     }
 }

@@ -347,7 +347,7 @@ impl<'a> Keyspace<'a> {
 
     /// Maps the selected database to its physical number in `slot`, which `SWAPDB` can change.
     pub(crate) fn physical_database(&self, slot: Slot) -> u8 {
-        self.tables().database_map(slot).stored_number(self.scope.database)
+        self.tables().stored_database(slot, self.scope.database)
     }
 
     /// Prefetches up to [`PREFETCH_BATCH`] keys into the CPU cache before they are used one by one.

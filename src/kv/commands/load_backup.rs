@@ -63,6 +63,7 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
             return Err(static_error(PIECE_TOO_EARLY));
         }
     }
+    tables.dissolve_page_map(slot);
     if sequence == 0 {
         tables.clear(slot);
         tables.set_clock_offset(slot, tables.log_context().log_to_wall_ms - date_ahead);

@@ -7,6 +7,7 @@ mod collections;
 mod commits;
 mod consumer_groups;
 mod cross;
+mod database_maps;
 mod fast_path;
 mod feeds;
 mod fields;

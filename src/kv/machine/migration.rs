@@ -47,7 +47,7 @@ impl Machine {
             SlotState::Frozen { .. } => true,
             state => return Err(SlotError::WrongState { slot, state }),
         };
-        let table = self.tables().snapshot_slot_table(slot);
+        let table = self.tables().standalone_table(slot);
         let export =
             SlotExport::new(slot, table, is_final, self.to_slot_time(slot, self.expiry_clock()));
         Ok(export.with_memory_estimate_rules(self.rules()))
@@ -348,6 +348,7 @@ impl Machine {
     }
 
     fn set_slot_state(&mut self, slot: Slot, state: SlotState) {
+        self.tables_mut().dissolve_page_map(slot);
         self.tables_mut().ownership_mut().set(slot, state);
     }
 }

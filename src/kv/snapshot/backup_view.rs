@@ -3,8 +3,7 @@
 use std::ops::Range;
 
 use sunstar_base::{Index, Slot};
-use sunstar_store::slots::{PAGE_SLOTS, Pages, SnapshotRetainedMemory};
-use sunstar_store::table::Table;
+use sunstar_store::slots::{PAGE_SLOTS, Pages, SlotPage, SnapshotRetainedMemory};
 use sunstar_store::transfer::{SlotContent, SlotExport, SlotPieceProducer};
 
 use super::garbage_queue::GarbageQueue;
@@ -39,9 +38,9 @@ impl Machine {
         garbage.add_backup_view(view);
     }
 
-    /// Returns the wrapping sum of the content hashes of all slots, including those being migrated.
-    pub const fn content_hash(&self) -> u64 {
-        self.tables().content_hash()
+    /// Returns the wrapping sum of the content hashes that a backup finds, including those of slots being migrated.
+    pub fn content_hash(&self) -> u64 {
+        self.tables().standalone_content_hash()
     }
 
     /// Returns the milliseconds to add to an expiry time stored in `slot` to convert it to wall-clock time.
@@ -106,7 +105,7 @@ impl BackupView {
 
     /// Returns the content hash of a slot; 0 if it is empty.
     pub fn content_hash(&self, slot: Slot) -> u64 {
-        self.table_of_slot(slot).map_or(0, |table| table.totals().content_hash)
+        self.page_of(slot).map_or(0, |page| page.standalone_hash(slot.position() % PAGE_SLOTS))
     }
 
     /// Returns the pieces of a slot's content: the changes since `earlier`, or everything.
@@ -118,11 +117,13 @@ impl BackupView {
     }
 
     fn export(&self, slot: Slot) -> SlotExport {
-        SlotExport::for_backup(slot, self.table_of_slot(slot))
+        let index = slot.position() % PAGE_SLOTS;
+        let table = self.page_of(slot).and_then(|page| page.standalone_table(index));
+        SlotExport::for_backup(slot, table.as_ref())
     }
 
-    fn table_of_slot(&self, slot: Slot) -> Option<&Table> {
-        self.slot_pages[slot.position() / PAGE_SLOTS].as_ref()?.table(slot.position() % PAGE_SLOTS)
+    fn page_of(&self, slot: Slot) -> Option<&SlotPage> {
+        self.slot_pages[Self::page_index_of_slot(slot)].as_deref()
     }
 }
 

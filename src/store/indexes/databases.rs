@@ -1,7 +1,4 @@
 //! Numbered databases. They share a slot's table, and each key has the number under which it is stored.
-//!
-//! `SWAPDB` touches no key. It stores a [`DatabaseMap`] as an internal record in the slot, through which clients'
-//! numbers are translated.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +9,12 @@ use crate::table::{Name, Table};
 
 /// The name of the record with a slot's `SWAPDB` mapping. Without it, each database is stored under its own number.
 pub const DATABASE_MAP_RECORD: Name<'static> = Name::of_internal_record(b"=");
+
+/// The name of the record, in a page's first slot, with the mapping that precedes those of the page's slots.
+pub(crate) const PAGE_MAP_RECORD: Name<'static> = Name::of_internal_record(b"=+");
+
+/// The names of all records that hold a [`DatabaseMap`].
+pub(crate) const MAP_RECORDS: [Name<'static>; 2] = [DATABASE_MAP_RECORD, PAGE_MAP_RECORD];
 
 /// Maps each client-visible database number to the number under which its keys are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,15 +31,19 @@ pub type DatabaseSizes = [DatabaseSize; DATABASES as usize];
 pub(crate) struct DatabaseStats {
     /// Each slot's key counts by stored database number. Keys stored in database 0 are not counted, so the usual case costs nothing.
     pub(crate) sizes_by_slot: BTreeMap<Slot, DatabaseSizes>,
-    /// The number of slots that have a `SWAPDB` mapping.
-    pub(crate) swapdb_slot_count: u64,
+    /// The number of [`MAP_RECORDS`] in all slots.
+    pub(crate) map_count: u64,
 }
 
 impl DatabaseMap {
     pub(crate) const IDENTITY: Self = Self([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
 
     pub(crate) fn from_table(table: &Table) -> Self {
-        let record = table.get(DATABASE_MAP_RECORD);
+        Self::from_record(table, DATABASE_MAP_RECORD)
+    }
+
+    pub(crate) fn from_record(table: &Table, name: Name<'_>) -> Self {
+        let record = table.get(name);
         record.and_then(|record| Self::decode(record.short_value())).unwrap_or(Self::IDENTITY)
     }
 
@@ -49,6 +56,17 @@ impl DatabaseMap {
     /// Maps a client-visible database number to the stored one, which `SWAPDB` may have changed.
     pub fn stored_number(self, database: u8) -> u8 {
         self.0[usize::from(database)]
+    }
+
+    /// Returns this mapping with two databases exchanged.
+    pub(crate) const fn swapped(mut self, [one, other]: [u8; 2]) -> Self {
+        self.0.swap(one as usize, other as usize);
+        self
+    }
+
+    /// Returns the mapping that has the effect of this one followed by `next`.
+    pub(crate) fn then(self, next: Self) -> Self {
+        Self(self.0.map(|database| next.stored_number(database)))
     }
 
     /// The inverse of [`Self::stored_number`].
@@ -71,8 +89,8 @@ impl DatabaseStats {
             return;
         }
         let [old, new] = expiries.map(size_of_key);
-        if name == DATABASE_MAP_RECORD {
-            self.swapdb_slot_count = self.swapdb_slot_count + new.0 - old.0;
+        if name.is_internal && MAP_RECORDS.contains(&name) {
+            self.map_count = self.map_count + new.0 - old.0;
         } else if !name.is_internal && old != new {
             let size = &mut self.sizes_by_slot.entry(slot).or_default()[usize::from(name.database)];
             *size = (size.0 + new.0 - old.0, size.1 + new.1 - old.1);
@@ -80,13 +98,17 @@ impl DatabaseStats {
     }
 
     pub(crate) fn clear(&mut self, slot: Slot, table: &Table) -> Option<Box<DatabaseSizes>> {
-        self.swapdb_slot_count -= u64::from(table.get(DATABASE_MAP_RECORD).is_some());
+        self.map_count -= map_count_in(table);
         self.sizes_by_slot.remove(&slot).map(Box::new)
     }
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, slot: Slot, table: &Table, sizes: Option<Box<DatabaseSizes>>) {
-        self.swapdb_slot_count += u64::from(table.get(DATABASE_MAP_RECORD).is_some());
+        self.map_count += map_count_in(table);
         self.sizes_by_slot.extend(sizes.map(|sizes| (slot, *sizes)));
     }
+}
+
+fn map_count_in(table: &Table) -> u64 {
+    MAP_RECORDS.into_iter().filter_map(|name| table.get(name)).count() as u64
 }

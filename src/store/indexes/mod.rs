@@ -14,7 +14,7 @@ mod slot_locks;
 pub(crate) use self::by_slot::SlotArray;
 pub use self::clock_offsets::{SlotClockOffsets, hash_of_clock_offset};
 pub use self::databases::{DATABASE_MAP_RECORD, DatabaseMap, DatabaseSize, DatabaseSizes};
-pub(crate) use self::databases::{DatabaseStats, size_of_key};
+pub(crate) use self::databases::{DatabaseStats, MAP_RECORDS, PAGE_MAP_RECORD, size_of_key};
 pub(crate) use self::expiries::{ExpiryIndex, SlotExpiries};
 pub use self::feeds::FeedId;
 pub(crate) use self::feeds::FeedIndex;

@@ -16,7 +16,7 @@ use crate::allocation::MemoryCost;
 use crate::collection::{Collection, Kind, ValueFormat};
 use crate::effects::{DEL_EVENT, EventType, KeyChange};
 use crate::encoding::content_hash::{of_value_range, of_value_suffix};
-use crate::indexes::DATABASE_MAP_RECORD;
+use crate::indexes::MAP_RECORDS;
 use crate::string::{LongString, StrRef};
 use crate::table::{Deadlines, Entry, KeyMeta, Location, Name, entry_cost, v3_entry_bytes};
 
@@ -515,9 +515,8 @@ impl KeyCursor<'_> {
 
     /// The key's database, as clients number it.
     fn database(&self) -> u8 {
-        let order = self.tables.database_map(self.slot);
-        let database = (0..DATABASES).find(|&it| order.stored_number(it) == self.name.database);
-        database.expect("an order has every number")
+        let is_own = |&it: &u8| self.tables.stored_database(self.slot, it) == self.name.database;
+        (0..DATABASES).find(is_own).expect("a mapping has every number")
     }
 
     fn expiry(&self) -> u64 {
@@ -551,7 +550,7 @@ impl KeyCursor<'_> {
     #[inline]
     fn reindex(&mut self, change: [Option<Deadlines>; 2]) {
         self.tables.reindex(self.slot, self.name, change);
-        if self.name.is_internal && self.name == DATABASE_MAP_RECORD {
+        if self.name.is_internal && MAP_RECORDS.contains(&self.name) {
             self.tables.follow_database_map(self.slot);
         }
     }

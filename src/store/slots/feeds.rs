@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::mem;
+use std::ops::Range;
 
 use sunstar_base::Slot;
 use sunstar_meter as meter;
@@ -126,7 +127,7 @@ impl SlotTables {
         }
         let covers = |feed: &&FeedId| {
             name.key.starts_with(&feed.prefix)
-                && self.database_map(slot).stored_number(feed.database) == name.database
+                && self.stored_database(slot, feed.database) == name.database
         };
         if let Some(feed) = self.feeds.in_slot(slot).iter().find(covers) {
             self.feed_changes.note(feed.clone(), name.key, change);
@@ -134,9 +135,14 @@ impl SlotTables {
     }
 
     /// Gives a gap to the feeds of two databases whose keys are exchanged.
-    pub(super) fn note_swap_for_feeds(&mut self, slot: Slot, databases: [u8; 2]) {
-        for feed in self.feeds.in_slot(slot).iter().filter(|it| databases.contains(&it.database)) {
-            self.feed_changes.push_gap(feed.clone());
+    pub(super) fn note_swap_for_feeds(&mut self, run: &Range<u16>, databases: [u8; 2]) {
+        let is_swapped = |feed: &&FeedId| {
+            run.contains(&feed.slot.number())
+                && databases.contains(&feed.database)
+                && self.has_keys_of(feed.slot, databases)
+        };
+        for feed in self.feeds.iter().filter(is_swapped).cloned().collect::<Vec<_>>() {
+            self.feed_changes.push_gap(feed);
         }
     }
 

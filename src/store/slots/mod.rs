@@ -4,6 +4,7 @@
 mod breakdown;
 mod cursor;
 mod data_size;
+mod database_maps;
 mod databases;
 mod discarded;
 mod eviction;
@@ -46,7 +47,7 @@ pub use self::prefetch::{AccessKind, PREFETCH_BATCH, prefetch_keys, prefetch_key
 pub use self::reclaimer::TableFreeQueue;
 pub(crate) use self::retained_memory::unshared_bytes;
 pub use self::retained_memory::{SNAPSHOT_PAGE_COUNT, SnapshotRetainedMemory};
-pub use self::tables::{HasSlotTables, SlotTables};
+pub use self::tables::{ENTRY_LOOKUP_WORK, HasSlotTables, SlotTables};
 pub use self::undo::Savepoint;
 pub use self::usage::KeyAccessStat;
 pub use self::watch_marks::WatchMarkId;

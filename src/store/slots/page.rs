@@ -25,10 +25,12 @@ pub struct SlotPage {
     pub(super) last_key_removal_versions: [u64; PAGE_SLOTS],
     /// The wrapping sum of `last_key_removal_versions`.
     pub(super) removal_version_sum: u64,
-    /// The keys in `tables`, by the database number that clients see.
+    /// The keys in `tables`, by the database number that `page_map` gives.
     pub(super) database_sizes: DatabaseSizes,
+    /// A copy of the page's `SWAPDB` mapping.
+    pub(super) page_map: DatabaseMap,
     /// A copy of each slot's `SWAPDB` mapping, once one has any. `database_sizes` follows it.
-    pub(super) database_maps: Option<Box<[DatabaseMap; PAGE_SLOTS]>>,
+    pub(super) slot_maps: Option<Box<[DatabaseMap; PAGE_SLOTS]>>,
 }
 
 impl SlotPage {
@@ -37,18 +39,25 @@ impl SlotPage {
         last_key_removal_versions: [0; PAGE_SLOTS],
         removal_version_sum: 0,
         database_sizes: [(0, 0); _],
-        database_maps: None,
+        page_map: DatabaseMap::IDENTITY,
+        slot_maps: None,
     };
 
     #[inline]
-    pub(super) fn database_map(&self, index: usize) -> DatabaseMap {
-        self.database_maps.as_ref().map_or(DatabaseMap::IDENTITY, |maps| maps[index])
+    pub(super) fn slot_map(&self, index: usize) -> DatabaseMap {
+        self.slot_maps.as_ref().map_or(DatabaseMap::IDENTITY, |maps| maps[index])
+    }
+
+    /// Returns the size of a database, as clients number it.
+    #[inline]
+    pub(super) fn database_size(&self, database: u8) -> DatabaseSize {
+        self.database_sizes[usize::from(self.page_map.stored_number(database))]
     }
 
     /// Returns the counts to which the keys belong that the `index`th slot stores under a database number.
     #[inline]
     pub(super) fn database_size_mut(&mut self, index: usize, stored: u8) -> &mut DatabaseSize {
-        let maps = self.database_maps.as_ref();
+        let maps = self.slot_maps.as_ref();
         let database = maps.map_or(stored, |maps| maps[index].visible_number(stored));
         &mut self.database_sizes[usize::from(database)]
     }

@@ -9,7 +9,7 @@ use super::tables::SlotTables;
 use crate::table::{Entry, Table};
 
 /// A piece of a run of slots that may have keys.
-enum Piece<'a> {
+pub(super) enum Piece<'a> {
     Page(&'a SlotPage, Range<u16>),
     Slots(Range<u16>),
 }
@@ -25,7 +25,7 @@ impl SlotTables {
     /// Returns the number of keys of `database` in `run`, including expired keys that are not yet removed.
     pub fn key_count_in_run(&self, run: Range<u16>, database: u8) -> u64 {
         let counts = self.pieces(run).map(|piece| match piece {
-            Piece::Page(page, _) => page.database_sizes[usize::from(database)].0,
+            Piece::Page(page, _) => page.database_size(database).0,
             Piece::Slots(run) => slots(run).map(|slot| self.key_count_in(slot, database)).sum(),
         });
         counts.sum()
@@ -34,10 +34,19 @@ impl SlotTables {
     /// Returns the slots of `run` that have keys of `database`.
     pub fn slots_with_keys(&self, run: Range<u16>, database: u8) -> impl Iterator<Item = Slot> {
         let runs = self.pieces(run).filter_map(move |piece| match piece {
-            Piece::Page(page, _) if page.database_sizes[usize::from(database)].0 == 0 => None,
+            Piece::Page(page, _) if page.database_size(database).0 == 0 => None,
             Piece::Page(_, run) | Piece::Slots(run) => Some(run),
         });
         runs.flat_map(slots).filter(move |&slot| self.key_count_in(slot, database) > 0)
+    }
+
+    /// Returns the slots of `run` that have keys of any database, or records.
+    pub fn slots_with_entries(&self, run: Range<u16>) -> impl Iterator<Item = Slot> {
+        let runs = self.pieces(run).filter_map(|piece| match piece {
+            Piece::Page(page, _) if page.tables.iter().all(Option::is_none) => None,
+            Piece::Page(_, run) | Piece::Slots(run) => Some(run),
+        });
+        runs.flat_map(slots).filter(|&slot| self.slot_totals(slot).1 > 0)
     }
 
     /// Prefetches what a walk through the keys of consecutive slots reads some slots after `slot`. With few keys in each,
@@ -80,7 +89,10 @@ impl SlotTables {
         }
     }
 
-    fn pieces(&self, Range { start, end }: Range<u16>) -> impl Iterator<Item = Piece<'_>> {
+    pub(super) fn pieces(
+        &self,
+        Range { start, end }: Range<u16>,
+    ) -> impl Iterator<Item = Piece<'_>> {
         let page_slots = u16::try_from(PAGE_SLOTS).expect("a page is small");
         (start / page_slots..end.div_ceil(page_slots)).filter_map(move |number| {
             let page = self.page(number.into())?;
@@ -90,6 +102,6 @@ impl SlotTables {
     }
 }
 
-fn slots(run: Range<u16>) -> impl Iterator<Item = Slot> {
+pub(super) fn slots(run: Range<u16>) -> impl Iterator<Item = Slot> {
     run.filter_map(Slot::new)
 }

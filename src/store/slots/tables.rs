@@ -32,6 +32,9 @@ use crate::table::{
 /// The maximum number of slots, and of keys per slot, sampled for the average TTL.
 const TTL_SAMPLES_MAX: usize = 16;
 
+/// What [`SlotTables::slot_entries`] charges for each entry, and for finding that none is left.
+pub const ENTRY_LOOKUP_WORK: u64 = 6;
+
 /// The time at which the running read checks expiry. It may be ahead of log time if there were no recent writes.
 #[derive(Debug, Default)]
 pub(super) struct ReadExpiryClock {
@@ -442,11 +445,6 @@ impl SlotTables {
         self.slot_table_pages[number].as_deref()
     }
 
-    /// Returns a copy-on-write snapshot of one slot's table.
-    pub fn snapshot_slot_table(&self, slot: Slot) -> Table {
-        self.table(slot).map_or_else(Table::new, Table::clone)
-    }
-
     /// Returns a slot's size and hash totals, and its number of entries.
     #[inline]
     pub fn slot_totals(&self, slot: Slot) -> (TableTotals, usize) {
@@ -457,7 +455,7 @@ impl SlotTables {
     pub fn slot_entries(&self, slot: Slot, from: usize) -> impl Iterator<Item = &Entry> {
         let table = self.table(slot);
         (from..).map_while(move |position| {
-            meter::charge(6);
+            meter::charge(ENTRY_LOOKUP_WORK);
             table?.entry(position)
         })
     }

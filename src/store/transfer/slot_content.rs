@@ -81,7 +81,7 @@ impl SlotContent {
 
     /// The content that `slot` has in `tables`.
     pub fn from_tables(tables: &SlotTables, slot: Slot) -> Self {
-        Self { slot, key_table: tables.snapshot_slot_table(slot) }
+        Self { slot, key_table: tables.standalone_table(slot) }
     }
 
     /// Returns the table of the slot's entries.

@@ -177,6 +177,19 @@ fn a_write_just_before_the_cluster_closes_is_kept() {
 }
 
 #[test]
+fn a_restore_keeps_databases_that_each_cluster_has_swapped() {
+    let [(source, mut old), (target, mut redis)] = [(); 2].map(|()| start_connected(ONE, true));
+    fill(&mut old, "", 0..300);
+    fill(&mut redis, "", 200..3_000);
+    assert_eq!([old.ask("SWAPDB 0 1"), old.ask("SET a 1"), redis.ask("SWAPDB 0 2")], ["+OK"; 3]);
+    let backup = path_in(&source, "backup");
+    source.ctl().done(&["backup", &backup]);
+    target.ctl().done(&["restore", &backup, "--replace"]);
+    let replies = redis.ask_all(&["KEYS *", "SELECT 1", "DBSIZE", "SELECT 2", "DBSIZE"]);
+    assert_eq!(replies.unwrap(), ["a", "+OK", ":300", "+OK", ":0"]);
+}
+
+#[test]
 fn only_replace_deletes_functions_scripts_and_feeds() {
     let (_source, backup) = back_up(&[]);
     let (target, mut redis) = start_connected(ONE, true);

@@ -104,6 +104,8 @@ pub(super) fn handle(
         [b"CLOSE"] => {
             // Once all slots are closed, no transaction is left that could still write.
             space.check_lock(KeyLock::of_whole_slot(slot, LockMode::Exclusive))?;
+            // The restore compares the slots' hashes, which loading a neighbour must then not change.
+            space.tables_mut().dissolve_page_map(slot);
             if lacks_marker {
                 space.put(RESTORE_MARKER, CLOSING, 0);
             }

@@ -51,7 +51,7 @@ fn pfcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     // Replicas remember different results, so an entry must not depend on them.
     reply.integer(if args.len() == 2 && !space.is_in_log_entry() && space.contains(args[1]) {
         let (slot, estimates) = (space.slot_of(args[1]), &space.state().estimates);
-        let name = Name { database: space.scope.database, ..Name::of_user_key(args[1]) };
+        let name = Name { database: space.physical_database(slot), ..Name::of_user_key(args[1]) };
         let source = [name.hash(), space.tables().slot_content_hash(slot)];
         match estimates.get(source) {
             Some(known) => space.look_up(args[1]).map_or(0, |_| known),

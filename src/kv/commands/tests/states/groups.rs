@@ -222,9 +222,9 @@ impl TestGroups {
         let mut keys = ValuesByKey::new();
         for &slot in &*SLOTS {
             for entry in self.live_keys(slot).filter(|entry| !entry.is_internal_record()) {
-                let order = self.machine(slot).tables().database_map(slot);
+                let tables = self.machine(slot).tables();
                 let database = (0..DATABASES)
-                    .find(|&it| entry.is_user_key_in_database(order.stored_number(it)));
+                    .find(|&it| entry.is_user_key_in_database(tables.stored_database(slot, it)));
                 let (element_count, dump) = match entry.collection() {
                     // Compare `DUMP` payloads, because a stream's internal records depend on its history.
                     Some(all) => {
