@@ -71,5 +71,7 @@ rules! {
         fetches_by_group,
         /// Whether `SWAPDB` renumbers the databases of 64 neighbouring slots with one record.
         swaps_pages,
+        /// Whether every node answers `GLANCE`, which reads the whole keyspace in one step.
+        has_glances,
     }
 }

@@ -1,5 +1,6 @@
 //! Tests Redis clients on one node, and on three nodes while a leader is killed.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 
@@ -56,6 +57,41 @@ fn a_pipeline_of_gets_meets_every_kind_of_key() {
     for (key, value) in [("none", "nil"), ("list", wrong_type), ("long", &long), ("plain", "v")] {
         let gets = ["plain", key, "expired", "plain"].map(|it| format!("GET {{k}}{it}"));
         assert!(redis.ask_all(&gets).expect("replies") == ["v", value, "nil", "v"], "{key}");
+    }
+}
+
+/// Beyond 10,000 keys, `KEYS` comes back from the fast path and walks through the slots.
+#[test]
+fn a_pipeline_reads_the_whole_keyspace_at_any_size() {
+    let (_cluster, mut redis) = start_connected(ONE, true);
+    for count in [0, 1, 300, 12_000] {
+        let writes: Vec<_> = (0..count).map(|n| format!("SET k{n} v")).collect();
+        redis.ask_all(&writes.iter().map(String::as_str).collect::<Vec<_>>()).expect("replies");
+        let replies = redis.ask_all(&["DBSIZE", "KEYS *", "SCAN x", "SCAN 0 COUNT 0", "DBSIZE"]);
+        let [size, keys, bad_cursor, bad_count, again] = &replies.expect("replies")[..] else {
+            panic!("five replies")
+        };
+        let keys: BTreeSet<_> = keys.split(' ').filter(|it| it.starts_with('k')).collect();
+        assert_eq!((size, keys.len()), (&format!(":{count}"), count));
+        assert_eq!(
+            [bad_cursor, bad_count, again],
+            ["-ERR invalid cursor", "-ERR syntax error", size]
+        );
+
+        let picks = redis.ask_all(&["RANDOMKEY"; 16]).expect("replies");
+        assert!(picks.iter().all(|it| keys.contains(&**it) || count == 0 && it == "nil"));
+        assert_eq!(picks.iter().any(|it| *it != picks[0]), count > 1, "{picks:?}");
+
+        let (mut cursor, mut scanned) = ("0".to_owned(), BTreeSet::new());
+        loop {
+            let page = redis.ask(&format!("SCAN {cursor} COUNT 100"));
+            cursor = page.split(' ').next().expect("a cursor").to_owned();
+            scanned.extend(page.split(' ').filter(|it| it.starts_with('k')).map(str::to_owned));
+            if cursor == "0" {
+                break;
+            }
+        }
+        assert!(scanned.iter().eq(keys), "{count} keys");
     }
 }
 

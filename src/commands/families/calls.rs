@@ -22,6 +22,8 @@ family! {
     CALL_EXEC("exec", -2, [WRITE], Safe, "", "Executes the calls of a transaction.") {}
     CALL_FLUSHSLOT("flushslot", 1, [WRITE REMOVES_KEYS], Safe, "", "Removes keys of a slot.")
         { stands_for: Some(Id::FLUSHALL) }
+    CALL_GLANCE("glance", -2, [READONLY], Safe, "", "Reads the whole keyspace in one step.")
+        { version: ClusterVersion::TENTH }
     CALL_KEYSPACE("keyspace", -2, [WRITE], Safe, "", "Executes a command on the whole keyspace.")
         { version: ClusterVersion::FOURTH }
     CALL_KEYSSLOT("keysslot", 2, [READONLY], Safe, "", "Lists the first keys of a slot.")

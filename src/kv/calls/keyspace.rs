@@ -9,7 +9,7 @@ use std::rc::Rc;
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
 use sunstar_base::{GroupId, ReplayRules, Slot, sources};
-use sunstar_commands::Command;
+use sunstar_commands::{Command, Id};
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, Kind};
@@ -220,7 +220,9 @@ impl<'a> Keyspace<'a> {
 
     #[inline]
     pub(crate) fn supports_command(&self, command: &Command) -> bool {
+        // Gateways may learn of a version before the group does.
         self.rules().knows_commands_of(command.version)
+            || command.id == Id::CALL_GLANCE && !self.is_in_log_entry()
     }
 
     /// Splits off the `[ACROSS] [IN database]` prefix, which selects a command's permitted slots and its database.

@@ -5,7 +5,7 @@ use sunstar_commands::{CallCommand, Command, Flags, Id};
 
 use super::collections::{hashes, lists, sets, sorted_sets};
 use super::cross::{all_slots, split};
-use super::keyspace::slots;
+use super::keyspace::{glance, slots};
 use super::scripts::{self, builtins, registry};
 use super::transactions::{exec, once, watch};
 use super::{bitmaps, feeds, geo, hyperloglog, keys, load_backup, notifications, streams, strings};
@@ -109,6 +109,7 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_COUNTSLOTS => slots::count_keys_in_slots,
         CallCommand::CALL_EXEC => exec::exec,
         CallCommand::CALL_FLUSHSLOT => slots::flush_slot,
+        CallCommand::CALL_GLANCE => glance::glance,
         CallCommand::CALL_KEYSPACE => all_slots::handle_keyspace_call,
         CallCommand::CALL_KEYSSLOT => slots::list_slot_keys,
         CallCommand::CALL_LOADSLOT => load_backup::load_slot,

@@ -36,7 +36,10 @@ const TIMEOUT_DIVISOR: u64 = 8;
 const INPUT_BYTES_MAX: usize = 256 << 10;
 
 /// The reads that have routes of their own, or whose reply depends on whether it can be fetched in pieces.
-const SPECIAL_READS: Flags = Flags::BLOCKING.union(Flags::KEY_PATTERNS).union(Flags::KEYSPACE);
+const SPECIAL_READS: Flags = Flags::BLOCKING.union(Flags::KEY_PATTERNS);
+
+/// The reads of all slots: `DBSIZE`, `KEYS`, `RANDOMKEY` and `SCAN`.
+const KEYSPACE_READS: Flags = Flags::KEYSPACE.union(Flags::SAMPLES);
 
 impl Gateway {
     /// Lets the commands in `input` take the fast path if they qualify and the planner agrees. The first is parsed already: it
@@ -80,8 +83,13 @@ impl Gateway {
         let (view, needs_check) = (&self.cx.topology, !self.acl.needs_no_check(state));
         let database = state.client_modes.database;
         let Offer { reads, calls, parser } = offer;
-        let mut add = |command, args: Args<'_>, input_end| {
+        let mut add = |command: &'static Command, args: Args<'_>, input_end| {
+            let is_glance = command.has(KEYSPACE_READS);
             let ((key, slot), is_across) = match keys::command_key_and_slot(command, args) {
+                _ if is_glance => {
+                    let has_all = self.cx.is_single_group && state.mode().proxies();
+                    (has_all.then(Default::default)?, true)
+                }
                 Ok(found) => (found?, false),
                 Err(KeyError::CrossSlot) => (self.key_of_one_group(state, command, args)?, true),
                 Err(KeyError::TooLong(_)) => return None,
@@ -91,8 +99,9 @@ impl Gateway {
             if is_get {
                 calls.extend_from_slice(key);
             } else {
-                push_scope_and_name(Scope { database, is_across }, command, calls);
-                args.iter_from(1).for_each(|it| push_argument(calls, it));
+                let name = if is_glance { Id::CALL_GLANCE.command() } else { command };
+                push_scope_and_name(Scope { database, is_across }, name, calls);
+                args.iter_from(usize::from(!is_glance)).for_each(|it| push_argument(calls, it));
             }
             reads.push(FastRead { command, slot, is_get, input_end, call_end: calls.len() });
             state.batch.fits_fast_path(reads.len()).then_some(slot)
@@ -123,7 +132,7 @@ impl Gateway {
             }
         }
         // A reply that exceeds a frame costs a second round here. A lone read that may have one gains too little for that.
-        let gains = offer.reads.len() > 1 || command.has(Flags::FAST);
+        let gains = offer.reads.len() > 1 || command.has(Flags::FAST | KEYSPACE_READS);
         (gains && self.cx.fast_path.has_room(target, offer, &self.cx.calls.client))
             .then_some(target)
     }
@@ -264,7 +273,8 @@ fn plain_read(before: Option<&'static Command>, args: Args<'_>) -> Option<&'stat
     let is_plain = command.is_read()
         && !command.has(SPECIAL_READS)
         && command.arity_ok(args.len())
-        && matches!(execution_mode(command.id), ExecutionMode::RoutedByKeys);
+        && (matches!(execution_mode(command.id), ExecutionMode::RoutedByKeys)
+            || command.has(KEYSPACE_READS));
     is_plain.then_some(command)
 }
 

@@ -22,7 +22,7 @@ mod watch;
 mod work;
 
 pub(crate) use access_set::{AccessMode, AccessSet, SlotAccess};
-pub(crate) use planner::{CALL_OVERHEAD_MAX, PlanContext, plan_route};
+pub(crate) use planner::{CALL_OVERHEAD_MAX, PlanContext, plan_route, plan_slot_walk};
 pub(crate) use policy::{CrossGroupPolicy, RoutingPolicy};
 pub(crate) use reply::ExecReply;
 pub(crate) use route::{

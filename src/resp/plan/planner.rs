@@ -7,6 +7,8 @@
 //!
 #![doc = include_str!("routes.md")]
 
+use sunstar_base::Rules;
+
 use super::access_set::{AccessMode, SlotAccess};
 use super::policy::{CrossGroupPolicy, RoutingPolicy};
 use super::route::{
@@ -33,6 +35,7 @@ const PIGGYBACK_COMMANDS_MAX: usize = 32;
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct PlanContext<'a> {
     pub(crate) topology: &'a TopologyView,
+    pub(crate) rules: Rules,
     /// The map gives all slots to one group. It may have further, empty groups.
     pub(crate) is_single_group: bool,
     pub(crate) group_outages: &'a Outages,
@@ -110,6 +113,17 @@ fn plan_slow_path(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
 
 /// Plans `KEYS`, `DBSIZE`, `SCAN` and `RANDOMKEY`.
 fn plan_keyspace_read(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
+    let is_in_one_group = at.is_single_group && at.listener_mode.proxies();
+    if is_in_one_group && at.rules.has_glances() && !at.exceeds_frame(work) {
+        let access = AccessMode::Read.all_slots_access_sent_to(work.slots[0]);
+        Plan::new(Route::OneGroup(OneGroupCallKind::Glance), access)
+    } else {
+        plan_slot_walk(work, at)
+    }
+}
+
+/// Plans a read of the whole keyspace that goes through the slots, one range after another.
+pub(crate) fn plan_slot_walk(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     use ReadConsistencyCheck::{KeySetUnchanged, WaitForLocks};
     if work.has_any(Traits::KEYSPACE) && at.allows_cross_group_txns() {
         Plan::exclusive(Route::CheckedMultiGroupRead(KeySetUnchanged), AccessMode::Read)

@@ -44,6 +44,8 @@ pub(crate) enum OneGroupCallKind {
     /// Try the call in the one group that seems to own all its keys, and fall back to a cross-group commit if it does
     /// not. With `blocks_pipeline`, later pipelined commands wait for that commit.
     Optimistic { blocks_pipeline: bool },
+    /// Try a read of the whole keyspace as one call, and walk through the slots if that fails. Later reads then wait.
+    Glance,
 }
 
 /// The consistency check of a cross-group read.

@@ -135,6 +135,7 @@ fn plan_in_context((_, groups, change): ContextCase, work: CommandSummary<'_>) -
     let cross_group = CrossGroupPolicy::Atomic;
     let mut at = PlanContext {
         topology: &view,
+        rules: sunstar_base::Rules::NEWEST,
         is_single_group: view.is_single_group(),
         group_outages: &outages,
         routing_policy: RoutingPolicy { cross_group, keeps_pipeline_order: true },
@@ -158,6 +159,7 @@ fn describe_plan(plan: Plan) -> String {
         Route::OneGroup(OneGroupCallKind::Plain) => "plain call",
         Route::OneGroup(OneGroupCallKind::MultiSlot { .. }) => "call across",
         Route::OneGroup(OneGroupCallKind::Optimistic { .. }) => "optimistic call",
+        Route::OneGroup(OneGroupCallKind::Glance) => "glance",
         Route::LockedBatch => "locked batch",
         Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeysUnchanged) => "stamped read",
         Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeySetUnchanged) => "consistent scan",

@@ -66,6 +66,7 @@ impl Router {
     pub(crate) fn plan_context<'a>(&self, cx: &'a Context, state: &Connection) -> PlanContext<'a> {
         PlanContext {
             topology: &cx.topology,
+            rules: cx.rules,
             is_single_group: cx.is_single_group,
             group_outages: &cx.group_outages,
             routing_policy: self.policy,
@@ -137,7 +138,7 @@ impl Router {
             }
             Route::OneGroup(OneGroupCallKind::MultiSlot { .. }) | Route::SplitBySlot => {
                 let mut steps = cx.new_steps(state.mode(), 0);
-                let job = MultiSlotJob::begin(plan, shape, work, &mut steps);
+                let job = Box::new(MultiSlotJob::begin(plan, shape, work, &mut steps));
                 self.begin_job(cx, state, command, plan.effective_access(), job, steps.requests)
             }
             Route::OneGroup(OneGroupCallKind::Optimistic { .. })
@@ -146,7 +147,8 @@ impl Router {
                 let mut steps = cx.new_steps(state.mode(), 0);
                 let job = AtomicCommandJob::begin(shared.clone(), plan, shape, work, &mut steps);
                 let access = plan.effective_access();
-                let status = self.begin_job(cx, state, command, access, job, steps.requests);
+                let status =
+                    self.begin_job(cx, state, command, access, Box::new(job), steps.requests);
                 if plan.shares_pipeline_commit() {
                     state.batch.mark_shared_commit(plan.commit_sharing);
                 }
@@ -157,6 +159,7 @@ impl Router {
             }
             Route::Local
             | Route::CrossSlot
+            | Route::OneGroup(OneGroupCallKind::Glance)
             | Route::CheckedMultiGroupRead(_)
             | Route::Blocking(BlockingWaitLocation::Gateway) => {
                 unreachable!("{command:?} cannot begin as work: {plan:?}")

@@ -52,21 +52,14 @@ enum ScanPhase {
 
 impl<J: MultiStepJob> ConsistentScan<J> {
     /// Starts a keyspace scan that detects concurrent writes by comparing the slots' versions before and after it. If
-    /// they differ, the command reruns as the transaction `repeat`. With `is_one_step` the versions are not read, as
-    /// one request suffices unless a slot is locked; if the scan needs more, `repeat` runs.
+    /// they differ, the command reruns as the transaction `repeat`.
     pub(super) fn begin(
         txn_context: Rc<TxnContext>,
         scan: LockAwareScan<J>,
         repeat: (Plan, OwnedCommand),
-        is_one_step: bool,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let phase = if is_one_step {
-            scan.send_reads(steps);
-            ScanPhase::Scanning
-        } else {
-            ScanPhase::VersionsBeforeScan(SlotVersionSum::start_reading_versions(steps))
-        };
+        let phase = ScanPhase::VersionsBeforeScan(SlotVersionSum::start_reading_versions(steps));
         let txn_fallback_plan = Some(repeat);
         Self { txn_context, scan, txn_fallback_plan, phase, slot_version_sum: 0, reply_bytes: 0 }
     }

@@ -138,7 +138,7 @@ impl Router {
 
 /// Whether the command begins a batch that was offered to the fast path, and the planner sends it to one group as a read.
 #[inline]
-fn fits_fast_path(cx: &Context, state: &Connection, plan: Plan) -> bool {
+pub(super) fn fits_fast_path(cx: &Context, state: &Connection, plan: Plan) -> bool {
     cx.fast_path.offered_target.is_some()
         && matches!(plan.route, Route::OneGroup(_))
         && plan.access.mode == AccessMode::Read
@@ -146,7 +146,7 @@ fn fits_fast_path(cx: &Context, state: &Connection, plan: Plan) -> bool {
 }
 
 #[inline]
-fn admit_to_fast_path(
+pub(super) fn admit_to_fast_path(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,

@@ -2,14 +2,17 @@
 
 use sunstar_base::Slot;
 use sunstar_base::scope::Scope;
-use sunstar_commands::Id;
 
 use super::consistent_scan::ConsistentScan;
+use super::glance::Glance;
+use super::keyed::{admit_to_fast_path, fits_fast_path};
 use super::lock_aware_scan::LockAwareScan;
 use super::state::{MultiStepJob, Router};
 use crate::connection::{Connection, ReplyShape};
 use crate::context::{Context, build_call};
-use crate::plan::{OwnedCommand, ReadConsistencyCheck, Route, Steps, Traits};
+use crate::plan::{
+    OneGroupCallKind, OwnedCommand, ReadConsistencyCheck, Route, Steps, Traits, plan_slot_walk,
+};
 use crate::protocol::{Args, Verdict};
 
 impl Router {
@@ -32,34 +35,42 @@ impl Router {
             Ok(plan) => plan,
             Err(status) => return status,
         };
-        let (access, shared) = (plan.effective_access(), self.txn_context.clone());
+        if fits_fast_path(cx, state, plan) {
+            return admit_to_fast_path(cx, state, command, plan);
+        }
+        let glances = plan.route == Route::OneGroup(OneGroupCallKind::Glance);
+        let walk = if glances {
+            plan_slot_walk(work.summary(), self.plan_context(cx, state))
+        } else {
+            plan
+        };
         let mut steps = cx.new_steps(state.mode(), database);
-        match plan.route {
+        let mut job: Box<dyn MultiStepJob> = match walk.route {
             Route::SplitBySlot => {
                 start(&mut steps);
-                self.begin_job(cx, state, command, access, job, steps.requests)
+                Box::new(job)
             }
             Route::CheckedMultiGroupRead(ReadConsistencyCheck::WaitForLocks) => {
                 start(&mut steps);
-                let scan = LockAwareScan::wrap_started_scan(job, &mut steps);
-                self.begin_job(cx, state, command, access, scan, steps.requests)
+                Box::new(LockAwareScan::wrap_started_scan(job, &mut steps))
             }
             Route::CheckedMultiGroupRead(_) => {
                 work.traits.remove(Traits::WALKS);
                 let repeat = (self.plan_command_route(cx, state, work.summary()), work);
                 let mut first_reads = cx.new_steps(state.mode(), database);
                 start(&mut first_reads);
-                if !cx.is_single_group {
-                    job.read_ahead(&mut first_reads);
-                }
+                job.read_ahead(&mut first_reads);
                 let scan = LockAwareScan::new(job, first_reads);
-                let is_one_step = command.id == Id::DBSIZE && cx.is_single_group;
-                let validated =
-                    ConsistentScan::begin(shared, scan, repeat, is_one_step, &mut steps);
-                self.begin_job(cx, state, command, access, validated, steps.requests)
+                Box::new(ConsistentScan::begin(self.txn_context.clone(), scan, repeat, &mut steps))
             }
-            _ => self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work),
+            _ => {
+                return self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work);
+            }
+        };
+        if glances {
+            job = Box::new(Glance::begin(job, args, &mut steps));
         }
+        self.begin_job(cx, state, command, plan.effective_access(), job, steps.requests)
     }
 }
 

@@ -3,7 +3,7 @@
 //! | Route | Files |
 //! |---|---|
 //! | all | `admission` asks the planner; `keyed`, `scripts` and `keyspace` bring it the commands; `multi_step` drives the calls; `reply_room` makes them wait for memory |
-//! | one group | `keyed` and `scripts` without a buffer of their own; `atomic` and `multi_slot` for several slots |
+//! | one group | `keyed` and `scripts` without a buffer of their own; `atomic` and `multi_slot` for several slots; `glance` for all |
 //! | locked batch | `locked/` |
 //! | validated read | `stamped_read`, `consistent_scan`, `lock_aware_scan`, `read_ahead` |
 //! | commit | `commit/`, begun by `atomic` and `batch_commit`; `resolver` finishes abandoned ones |
@@ -15,6 +15,7 @@ mod atomic;
 mod batch_commit;
 mod commit;
 mod consistent_scan;
+mod glance;
 mod keyed;
 mod keyspace;
 mod local_scripts;

@@ -28,7 +28,7 @@ impl Router {
     ) -> Verdict {
         let mut steps = cx.new_steps(state.mode(), state.client_modes.database);
         start(&mut steps);
-        self.begin_job(cx, state, state.command().container(), mode, job, steps.requests)
+        self.begin_job(cx, state, state.command().container(), mode, Box::new(job), steps.requests)
     }
 
     /// Begins a multi-step command whose first steps are `requests`.
@@ -38,7 +38,7 @@ impl Router {
         state: &mut Connection,
         command: &'static Command,
         access: impl Into<SlotAccess>,
-        job: impl MultiStepJob + 'static,
+        job: Box<dyn MultiStepJob>,
         requests: Vec<StepRequest>,
     ) -> Verdict {
         let pending = state.begin_call(command, access.into(), ReplyShape::Ok, cx.now);
@@ -72,7 +72,7 @@ impl Router {
         let (number, pending) =
             (self.next_job_id, cx.pending_without_client(AccessMode::Write.into()));
         self.next_job_id += 1;
-        let mut in_flight = RunningJob::new(job, pending);
+        let mut in_flight = RunningJob::new(Box::new(job), pending);
         self.submit_steps(cx, &mut in_flight, number, requests, pending);
         self.multi_step_jobs.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
     }

@@ -181,7 +181,7 @@ impl Router {
             pending_steps: 1,
             is_answered: false,
             commands_in_flight_at_start: sent.commands_in_flight_at_start,
-            ..RunningJob::new(job, pending)
+            ..RunningJob::new(Box::new(job), pending)
         })
     }
 }

@@ -154,9 +154,9 @@ pub(crate) struct RunningJob {
 
 impl RunningJob {
     /// Creates the state of a background job: no client waits for it, and it has no requests in flight yet.
-    pub(super) fn new(job: impl MultiStepJob + 'static, client_command: Pending) -> Self {
+    pub(super) fn new(job: Box<dyn MultiStepJob>, client_command: Pending) -> Self {
         Self {
-            job: Box::new(job),
+            job,
             client_command,
             listener_mode: RedisMode::Plain,
             database: 0,

@@ -141,6 +141,8 @@ fn the_owner_of_all_slots_works_as_the_only_group_does() {
     let wide =
         ["KEYS k1", "DBSIZE", "SWAPDB 0 1", "FLUSHDB", "MULTI\r\nSET a 1\r\nFLUSHALL\r\nEXEC"];
     work.extend(wide.map(String::from));
+    let reads = |n| format!("SELECT {n}\r\nDBSIZE\r\nGET a\r\nRANDOMKEY\r\nSCAN 0\r\nKEYS *");
+    work.extend(["SET a 1".to_owned(), lines(0..16, reads)]);
     assert_costs_as_one_group(gathered(), &work);
 }
 
@@ -188,6 +190,24 @@ fn a_read_is_not_older_than_one_before_it_whose_slot_has_left() {
     assert_eq!(gateways.hear(client), "");
     assert_eq!(gateways.say_briefly(other, "SET a 1"), "+OK");
     assert_eq!(released(&mut gateways, client), "*2 $-1 $1 0 $1 1");
+}
+
+#[test]
+fn a_read_is_not_older_than_a_walk_through_the_slots_before_it() {
+    for (command, lost, reply) in [
+        ("DBSIZE", &b"COUNTSLOTS"[..], ":2"),
+        ("KEYS b", b"SCANSLOTS", "*1 $1 b"),
+        // The page ends before the slot of `b`.
+        ("SCAN 0", b"SCANSLOTS", "*2 $4 3300 *0"),
+    ] {
+        let (mut gateways, client) = deserted();
+        let other = gateways.connect(2);
+        gateways.lost = Some(lost);
+        gateways.ask(client, &format!("{command}\r\nGET a"));
+        assert_eq!(gateways.hear(client), "");
+        assert_eq!(gateways.say_briefly(other, "SET a 1"), "+OK");
+        assert_eq!(released(&mut gateways, client), format!("{reply} $1 1"));
+    }
 }
 
 #[test]

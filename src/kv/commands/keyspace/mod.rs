@@ -1,24 +1,26 @@
 //! Commands on the whole keyspace, in a script or a transaction. They need a group that has all slots, or a transaction
-//! across groups that locks them range by range (`cross::slots_in_range`).
+//! across groups that locks them range by range (`cross::all_slots`).
 
+pub(super) mod glance;
 mod replay;
 pub(super) mod scan_page;
 mod slot_range;
 pub(super) mod slots;
 
+use std::ops::Range;
+
+use sunstar_base::SLOT_COUNT;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::{Scope, databases_to_swap};
-use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_commands::Id;
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::Entry;
 
 use self::scan_page::ScanPage;
 use self::slot_range::{
-    check_entry_limit, entry_count_in_range, is_in_range, numbers_in_range, slots_in_range,
-    write_keys,
+    SlotWalk, check_entry_limit, entry_count_in_range, numbers_in_range, write_keys,
 };
-use self::slots::{SCANNED_KEYS_MAX, ScanArgs, charge_slot_visits, key_count_in_run, live_keys};
+use self::slots::{SCANNED_KEYS_MAX, ScanArgs, charge_slot_visits, key_count_in_run};
 use crate::calls::arguments::arg_eq;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, static_error};
@@ -86,16 +88,18 @@ fn dbsize(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
 }
 
 fn randomkey(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    let slots = slots_in_range(space)?.skip(space.random_below(SLOT_COUNT.into()));
-    let mut slots = slots.chain(Slot::all().filter(|&slot| is_in_range(space, slot)));
-    reply.maybe_bulk(slots.find_map(|slot| live_keys(space, slot, 0).next()).map(Entry::key));
+    let run = numbers_in_range(space)?;
+    let mut walk = SlotWalk::new(run.clone());
+    walk.skip(space.random_below(SLOT_COUNT.into()));
+    let wrapped = SlotWalk { rest: run, slot_work: 0 };
+    reply.maybe_bulk(walk.keys(space).chain(wrapped.keys(space)).next().map(Entry::key));
     Ok(())
 }
 
 fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_entry_limit(entry_count_in_range(space))?;
-    let slots = slots_in_range(space)?;
-    write_keys(space, slots, &ScanArgs::parse(&[b"MATCH", args[1]], space.rules())?, reply)
+    let walk = SlotWalk::new(numbers_in_range(space)?);
+    write_keys(space, walk, &ScanArgs::matching(args[1]), reply)
 }
 
 fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -104,7 +108,7 @@ fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     }
     let (cursor, search) =
         (scan_page::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
-    slots_in_range(space).map(drop)?;
+    numbers_in_range(space)?;
     let ScanPage { keys, next_cursor } = ScanPage::read(space, cursor, &search)?;
     scan_page::write_reply(next_cursor, keys.into_iter().map(|(_, key)| key), reply)
 }
@@ -115,26 +119,27 @@ fn scan_whole_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let (slots, entries) = next_scan_slots(space, args)?;
     check_entry_limit(entries)?;
     reply.array(2);
-    let next_cursor = slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT);
+    let next_cursor = if slots.is_empty() { 0 } else { slots.end % SLOT_COUNT };
     reply.bulk(next_cursor.to_string().as_bytes());
-    write_keys(space, slots.into_iter(), &ScanArgs::parse(&args[2..], space.rules())?, reply)
+    let walk = SlotWalk { rest: slots, slot_work: 0 };
+    write_keys(space, walk, &ScanArgs::parse(&args[2..], space.rules())?, reply)
 }
 
 /// Returns the slots that the next step of a slot-by-slot `SCAN` covers, and their total entry count.
-pub(super) fn next_scan_slots(space: &Keyspace<'_>, args: Args<'_>) -> Outcome<(Vec<Slot>, u64)> {
+pub(super) fn next_scan_slots(space: &Keyspace<'_>, args: Args<'_>) -> Outcome<(Range<u16>, u64)> {
     let (cursor, search) =
         (slots::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
-    let (mut slots, mut entries) = (Vec::new(), 0);
     // In a cross-group transaction each `SCAN` step costs two round trips, so ignore `COUNT` and scan the maximum.
     let count = if space.slot_range.is_some() { SCANNED_KEYS_MAX } else { search.count };
-    for slot in slots_in_range(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
-        slots.push(slot);
+    let mut walk = SlotWalk::new(numbers_in_range(space)?);
+    walk.skip((u32::from(walk.rest.start)..cursor).len());
+    let (first, mut entries) = (walk.rest.start, 0);
+    while entries < count
+        && let Some(slot) = walk.next_slot(space.tables())
+    {
         entries += space.tables().slot_totals(slot).1 as u64;
-        if entries >= count {
-            break;
-        }
     }
-    Ok((slots, entries))
+    Ok((first..walk.rest.start, entries))
 }
 
 fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -148,11 +153,9 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     let selected = space.scope.database;
     let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { selected..selected + 1 };
     let (mut journaled, may_go_across) = (0, space.may_cross_groups && !space.is_in_script);
-    for slot in slots_in_range(space)? {
+    let mut walk = SlotWalk::new(numbers_in_range(space)?);
+    while let Some(slot) = walk.next_slot(space.tables()) {
         let entries = space.tables().slot_totals(slot).1 as u64;
-        if entries == 0 {
-            continue;
-        }
         sunstar_meter::charge(2 * databases.len() as u64);
         let keys: u64 = databases.clone().map(|it| space.tables().key_count_in(slot, it)).sum();
         if keys == entries {

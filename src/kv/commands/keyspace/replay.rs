@@ -4,7 +4,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
 
-use super::slot_range::{check_entry_limit, entry_count_in_range, slots_in_range};
+use super::slot_range::{SlotWalk, check_entry_limit, entry_count_in_range, numbers_in_range};
 use super::slots;
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
@@ -16,7 +16,8 @@ pub(super) fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let saved_scope = space.scope;
     let flushes_all = args.id() == Id::FLUSHALL;
     for database in (0..DATABASES).filter(|&it| it == saved_scope.database || flushes_all) {
-        for slot in slots_in_range(space)? {
+        let mut walk = SlotWalk::new(numbers_in_range(space)?);
+        while let Some(slot) = walk.next_slot(space.tables()) {
             while space.tables().key_count_in(slot, database) > 0 {
                 work::check_work_limits(0)?;
                 space.in_scope(slot, Scope::of(database), |it| {

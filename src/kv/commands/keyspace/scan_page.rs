@@ -6,6 +6,7 @@
 use sunstar_base::decimal::Decimal;
 use sunstar_base::{SLOT_COUNT, Slot};
 
+use super::slot_range::SlotWalk;
 use super::slots::ScanArgs;
 use crate::calls::failure::static_error;
 use crate::calls::memory::to_usize;
@@ -32,16 +33,17 @@ impl<'a> ScanPage<'a> {
     ) -> Outcome<Self> {
         let end = space.slot_range.as_ref().map_or(SLOT_COUNT, |range| range.end().number() + 1);
         let (tables, mut left, mut keys) = (space.tables(), to_usize(search.count), Vec::new());
-        let (first, mut position) = split_cursor(cursor);
-        for slot in (first.number()..end).filter_map(Slot::new) {
-            let cursor_at =
-                |position: u32| u64::from(position) << SLOT_BITS | u64::from(slot.number());
-            if left == 0 {
-                return Ok(Self { keys, next_cursor: cursor_at(0) });
-            }
+        let (first, position) = split_cursor(cursor);
+        let mut walk = SlotWalk::new(first.number()..end);
+        while left > 0 && !walk.rest.is_empty() {
+            let Some(slot) = walk.next_slot(tables) else {
+                work::check_work_limits(0)?;
+                break;
+            };
+            let cursor_at = |position| join_cursor(slot.number(), position);
             let (entries, has_more) =
-                tables.scan_deterministic(slot, std::mem::take(&mut position), left);
-            sunstar_meter::charge(2 + ENTRY_SCAN_COST * entries.len() as u64);
+                tables.scan_deterministic(slot, if slot == first { position } else { 0 }, left);
+            sunstar_meter::charge(ENTRY_SCAN_COST * entries.len() as u64);
             let stored = space.physical_database(slot);
             let found = entries.iter().filter(|(_, it)| {
                 it.is_user_key_in_database(stored)
@@ -57,12 +59,17 @@ impl<'a> ScanPage<'a> {
                 _ => left = left.saturating_sub(entries.len()),
             }
         }
-        Ok(Self { keys, next_cursor: u64::from(end % SLOT_COUNT) })
+        Ok(Self { keys, next_cursor: join_cursor(walk.rest.start.min(end), 0) })
     }
 }
 
 pub(crate) fn parse_cursor(text: &[u8]) -> Outcome<u64> {
     sunstar_commands::cursor::parse_strict(text).ok_or(static_error("ERR invalid cursor"))
+}
+
+/// Returns the cursor of a position within a slot; 0 behind the last slot.
+pub(super) fn join_cursor(slot: u16, position: u32) -> u64 {
+    u64::from(position) << SLOT_BITS | u64::from(slot % SLOT_COUNT)
 }
 
 /// Splits a cursor into its slot and the position within the slot. Accepts any value.

@@ -14,6 +14,9 @@ use crate::calls::memory::to_usize;
 use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 use crate::locks::conflicts::readable_run;
 
+/// What a command is charged for each slot that it covers.
+pub(super) const SLOT_WORK: u64 = 2;
+
 /// The most keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
 const KEYS_PER_FLUSHSLOT_MAX: usize = 1_024;
 
@@ -52,6 +55,11 @@ impl<'a> ScanArgs<'a> {
         Ok(Self { count, pattern, type_name })
     }
 
+    /// The search of `KEYS`.
+    pub(super) const fn matching(pattern: &'a [u8]) -> Self {
+        Self { count: SCANNED_KEYS_MAX, pattern: Some(pattern), type_name: None }
+    }
+
     pub(super) fn matches(&self, entry: &Entry) -> bool {
         self.type_name.is_none_or(|name| arg_eq(name, entry.type_name()))
             && self.pattern.is_none_or(|pattern| work::matches_glob(pattern, entry.key()))
@@ -59,8 +67,8 @@ impl<'a> ScanArgs<'a> {
 }
 
 #[derive(Default)]
-struct ScanResult<'a> {
-    found_keys: Vec<&'a [u8]>,
+pub(super) struct ScanResult<'a> {
+    pub(super) found_keys: Vec<&'a [u8]>,
     bytes: usize,
     /// The number of the database's keys that were examined, whether they matched or not.
     examined_count: u64,
@@ -69,6 +77,29 @@ struct ScanResult<'a> {
 }
 
 impl<'a> ScanResult<'a> {
+    /// Scans the slots `rest`, the first from `cursor`, until the page is full. Returns the slot and cursor at which to resume.
+    pub(super) fn scan_run(
+        &mut self,
+        space: &'a Keyspace<'_>,
+        mut rest: Range<u16>,
+        mut cursor: u32,
+        search: &ScanArgs<'_>,
+    ) -> (u16, u32) {
+        while let Some(slot) = rest.clone().find_map(Slot::new) {
+            space.tables().prefetch_after_slot(slot);
+            cursor = self.scan_slot(space, slot, cursor, search);
+            rest.start += u16::from(cursor == 0);
+            if cursor != 0 || self.is_page_full(space, search) {
+                break;
+            }
+            // Empty slots are nearly free to skip, so they do not count towards `COUNT`.
+            let next = space.tables().slots_with_keys(rest.clone(), space.scope.database).next();
+            charge_slot_visits(space, rest.start..next.map_or(rest.end, |it| it.number() + 1));
+            rest.start = next.map_or(rest.end, Slot::number);
+        }
+        (rest.start, cursor)
+    }
+
     /// Scans a slot from `cursor`, until it ends or enough is found. Returns the next cursor, or 0 at the end.
     fn scan_slot(
         &mut self,
@@ -121,7 +152,7 @@ impl<'a> ScanResult<'a> {
             || self.bytes > SCAN_BYTES_MAX
     }
 
-    fn write_keys(&self, reply: &mut Reply) {
+    pub(super) fn write_keys(&self, reply: &mut Reply) {
         reply.array(self.found_keys.len());
         for key in &self.found_keys {
             reply.bulk(key);
@@ -143,24 +174,13 @@ pub(crate) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 /// Handles `SCANSLOTS cursor …`: like `SCANSLOT`, but continues through consecutive slots served by this group. The
 /// reply contains the slot and cursor at which to resume.
 pub(crate) fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (mut cursor, search) =
-        (parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
-    let (mut rest, mut found) = (readable_run(space.tables(), space.slot), ScanResult::default());
-    while let Some(slot) = rest.clone().find_map(Slot::new) {
-        space.tables().prefetch_after_slot(slot);
-        cursor = found.scan_slot(space, slot, cursor, &search);
-        rest.start += u16::from(cursor == 0);
-        if cursor != 0 || found.is_page_full(space, &search) {
-            break;
-        }
-        // Empty slots are nearly free to skip, so they do not count towards `COUNT`.
-        let next = space.tables().slots_with_keys(rest.clone(), space.scope.database).next();
-        charge_slot_visits(space, rest.start..next.map_or(rest.end, |it| it.number() + 1));
-        rest.start = next.map_or(rest.end, Slot::number);
-    }
+    let (cursor, search) = (parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
+    let mut found = ScanResult::default();
+    let (slot, cursor) =
+        found.scan_run(space, readable_run(space.tables(), space.slot), cursor, &search);
     reply.array(3);
-    reply.integer(rest.start.into());
-    reply.integer(i64::from(cursor));
+    reply.integer(slot.into());
+    reply.integer(cursor.into());
     found.write_keys(reply);
     Ok(())
 }
@@ -209,7 +229,7 @@ pub(crate) fn key_count_in_run(space: &Keyspace<'_>, run: Range<u16>) -> usize {
 /// Charges a log entry for each slot of `run`, because that is part of its effect. A read pays only for the pages.
 pub(super) fn charge_slot_visits(space: &Keyspace<'_>, run: Range<u16>) {
     let visits = if space.is_in_log_entry() { run.len() } else { run.len() / PAGE_SLOTS };
-    sunstar_meter::charge(2 * visits as u64);
+    sunstar_meter::charge(SLOT_WORK * visits as u64);
 }
 
 fn key_count(space: &Keyspace<'_>, slot: Slot) -> usize {
@@ -277,12 +297,15 @@ pub(crate) fn random_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
         let run = readable_run(space.tables(), slot);
         slot = space.tables().slots_with_keys(run, space.scope.database).next().unwrap_or(slot);
     }
-    let (_, entries) = space.tables().slot_totals(slot);
-    let start = number.checked_rem(entries as u64).unwrap_or(0);
-    let start = usize::try_from(start).expect("below the number of entries");
-    let live = [start, 0].into_iter().find_map(|from| live_keys(space, slot, from).next());
-    reply.maybe_bulk(live.map(Entry::key));
+    reply.maybe_bulk(pick_key(space, slot, number));
     Ok(())
+}
+
+/// Returns the database's key in `slot` that a random `number` selects.
+pub(super) fn pick_key<'a>(space: &'a Keyspace<'_>, slot: Slot, number: u64) -> Option<&'a [u8]> {
+    let (_, entries) = space.tables().slot_totals(slot);
+    let start = to_usize(number.checked_rem(entries as u64).unwrap_or(0));
+    [start, 0].into_iter().find_map(|from| live_keys(space, slot, from).next()).map(Entry::key)
 }
 
 /// Handles `FLUSHSLOT`: removes the database's keys, up to a limit, and replies with how many remain. Keeps `ONCE` records.

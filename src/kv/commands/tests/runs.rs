@@ -89,3 +89,30 @@ fn a_remembered_estimate_ends_with_any_change_of_its_key() {
         }
     }
 }
+
+/// The figures are those of a walk through every slot, as older programs make it.
+#[test]
+fn skipping_empty_slots_changes_no_reply_and_no_charge() {
+    let mut lines = Vec::new();
+    for version in [ClusterVersion::FOURTH, ClusterVersion::NINTH] {
+        let mut host = TestHost::at_version(version);
+        for keys in [0, 1, 7] {
+            for key in 0..keys {
+                host.send(&format!("ACROSS IN {} SET k{key} 1", key % 3 / 2));
+            }
+            for command in [
+                "RANDOMKEY",
+                "KEYS k1",
+                "SCAN 0 COUNT 2",
+                "SCAN 9000",
+                "SCAN 99999",
+                "FLUSHDB",
+                "FLUSHALL",
+            ] {
+                let reply = host.send(&format!("ACROSS KEYSPACE {command}"));
+                lines.push(format!("{command}: {} for {reply}\n", sunstar_meter::used()));
+            }
+        }
+    }
+    expect_test::expect_file!["walk_charges.txt"].assert_eq(&lines.concat());
+}
