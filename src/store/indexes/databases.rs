@@ -82,6 +82,11 @@ pub(crate) fn size_of_key(expiry: Option<u64>) -> DatabaseSize {
 }
 
 impl DatabaseStats {
+    /// Whether all keys are certainly in database 0.
+    pub(crate) fn has_only_first(&self) -> bool {
+        self.sizes_by_slot.is_empty() && self.map_count == 0
+    }
+
     /// Updates a database's counts of keys and TTLs. `expiries` is the key's `[old, new]` expiry; `None` if absent.
     #[inline]
     pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, expiries: [Option<u64>; 2]) {

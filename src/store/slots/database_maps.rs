@@ -71,7 +71,7 @@ impl SlotTables {
                     let map = page.page_map.swapped([one, other]);
                     changes.extend(slots(run).take(1).map(|slot| (slot, PAGE_MAP_RECORD, map)));
                 }
-                Piece::Page(_, run) | Piece::Slots(run) => {
+                Piece::Page(_, run) | Piece::Slots(_, run) => {
                     for slot in slots(run).filter(|&it| self.has_keys_of(it, [one, other])) {
                         let (page_map, slot_map) = self.copied_maps(slot);
                         let map =

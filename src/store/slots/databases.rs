@@ -55,7 +55,7 @@ impl SlotTables {
 
     /// Adds the key counts of all databases except 0 to `totals`.
     pub fn add_database_sizes(&self, totals: &mut DatabaseSizes) {
-        if self.database_stats.sizes_by_slot.is_empty() && self.database_stats.map_count == 0 {
+        if self.database_stats.has_only_first() {
             return;
         }
         for page in (0..PAGE_COUNT).filter_map(|number| self.page(number)) {

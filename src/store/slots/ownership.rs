@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{Index, Slot, SlotSet};
+use sunstar_base::{Index, SLOT_COUNT, Slot, SlotSet};
 
 use crate::encoding::content_hash;
 
@@ -74,6 +74,8 @@ pub struct SlotCountsByState {
 pub struct Ownership {
     /// A bitmap of the served slots, which every command and read checks.
     served_slots: SlotSet,
+    /// The size of `served_slots`, which every command on the whole keyspace checks.
+    served_count: u32,
     /// The slots that are frozen or arriving. None of them is in `served_slots`.
     migrating_slots: BTreeMap<Slot, SlotState>,
     /// The sum of the hashes of all slots' ownership states. An absent slot contributes 0.
@@ -86,12 +88,13 @@ impl Ownership {
         let (served_slots, migrating_slots) = (served_slots.clone(), BTreeMap::new());
         let hash = served_slots.iter().map(|slot| hash_slot_state(slot, SlotState::Served));
         let hash = hash.fold(0, u64::wrapping_add);
-        Self { served_slots, migrating_slots, hash }
+        Self { served_count: served_slots.len(), served_slots, migrating_slots, hash }
     }
 
     /// Creates a state that serves all slots, without computing its hash. For scratch tables.
     pub(super) fn serving_all_without_hash() -> Self {
-        Self { served_slots: SlotSet::full(), migrating_slots: BTreeMap::new(), hash: 0 }
+        let (served_slots, served_count) = (SlotSet::full(), SLOT_COUNT.into());
+        Self { served_slots, served_count, migrating_slots: BTreeMap::new(), hash: 0 }
     }
 
     /// Returns whether this group executes commands for `slot`.
@@ -112,6 +115,8 @@ impl Ownership {
     pub fn set(&mut self, slot: Slot, state: SlotState) {
         let old = hash_slot_state(slot, self.state(slot));
         self.hash = self.hash.wrapping_sub(old).wrapping_add(hash_slot_state(slot, state));
+        self.served_count += u32::from(state == SlotState::Served);
+        self.served_count -= u32::from(self.serves(slot));
         self.served_slots.remove(slot);
         self.migrating_slots.remove(&slot);
         match state {
@@ -139,8 +144,8 @@ impl Ownership {
 
     /// How many slots are served.
     #[inline]
-    pub fn served_count(&self) -> u32 {
-        self.served_slots.len()
+    pub const fn served_count(&self) -> u32 {
+        self.served_count
     }
 
     /// Returns the first and last slot of the first contiguous served range at or after `from`.

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use sunstar_base::Slot;
+use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::page::{PAGE_SLOTS, SlotPage};
 use super::tables::SlotTables;
@@ -11,7 +11,16 @@ use crate::table::{Entry, Table};
 /// A piece of a run of slots that may have keys.
 pub(super) enum Piece<'a> {
     Page(&'a SlotPage, Range<u16>),
-    Slots(Range<u16>),
+    Slots(&'a SlotPage, Range<u16>),
+}
+
+impl Piece<'_> {
+    fn slots_with_tables(self) -> impl Iterator<Item = Slot> {
+        let (Self::Page(page, mut rest) | Self::Slots(page, mut rest)) = self;
+        std::iter::from_fn(move || {
+            Slot::new(rest.find(|&it| page.tables[usize::from(it) % PAGE_SLOTS].is_some())?)
+        })
+    }
 }
 
 impl SlotTables {
@@ -24,29 +33,28 @@ impl SlotTables {
 
     /// Returns the number of keys of `database` in `run`, including expired keys that are not yet removed.
     pub fn key_count_in_run(&self, run: Range<u16>, database: u8) -> u64 {
+        if run == (0..SLOT_COUNT) && self.database_stats.has_only_first() {
+            return if database == 0 { self.entry_count - self.internal_count } else { 0 };
+        }
         let counts = self.pieces(run).map(|piece| match piece {
             Piece::Page(page, _) => page.database_size(database).0,
-            Piece::Slots(run) => slots(run).map(|slot| self.key_count_in(slot, database)).sum(),
+            Piece::Slots(_, run) => slots(run).map(|slot| self.key_count_in(slot, database)).sum(),
         });
         counts.sum()
     }
 
     /// Returns the slots of `run` that have keys of `database`.
     pub fn slots_with_keys(&self, run: Range<u16>, database: u8) -> impl Iterator<Item = Slot> {
-        let runs = self.pieces(run).filter_map(move |piece| match piece {
-            Piece::Page(page, _) if page.database_size(database).0 == 0 => None,
-            Piece::Page(_, run) | Piece::Slots(run) => Some(run),
-        });
-        runs.flat_map(slots).filter(move |&slot| self.key_count_in(slot, database) > 0)
+        let has_none = move |it: &Piece<'_>| matches!(it, Piece::Page(page, _) if page.database_size(database).0 == 0);
+        let slots =
+            self.pieces(run).filter(move |it| !has_none(it)).flat_map(Piece::slots_with_tables);
+        slots.filter(move |&slot| self.key_count_in(slot, database) > 0)
     }
 
     /// Returns the slots of `run` that have keys of any database, or records.
     pub fn slots_with_entries(&self, run: Range<u16>) -> impl Iterator<Item = Slot> {
-        let runs = self.pieces(run).filter_map(|piece| match piece {
-            Piece::Page(page, _) if page.tables.iter().all(Option::is_none) => None,
-            Piece::Page(_, run) | Piece::Slots(run) => Some(run),
-        });
-        runs.flat_map(slots).filter(|&slot| self.slot_totals(slot).1 > 0)
+        let slots = self.pieces(run).flat_map(Piece::slots_with_tables);
+        slots.filter(|&slot| self.slot_totals(slot).1 > 0)
     }
 
     /// Prefetches what a walk through the keys of consecutive slots reads some slots after `slot`. With few keys in each,
@@ -68,7 +76,7 @@ impl SlotTables {
     pub fn removal_version_sum(&self, run: Range<u16>) -> u64 {
         let sums = self.pieces(run).map(|piece| match piece {
             Piece::Page(page, _) => page.removal_version_sum,
-            Piece::Slots(run) => slots(run)
+            Piece::Slots(_, run) => slots(run)
                 .map(|slot| self.last_key_removal_version(slot))
                 .fold(0, u64::wrapping_add),
         });
@@ -97,7 +105,11 @@ impl SlotTables {
         (start / page_slots..end.div_ceil(page_slots)).filter_map(move |number| {
             let page = self.page(number.into())?;
             let run = start.max(number * page_slots)..end.min((number + 1) * page_slots);
-            Some(if run.len() == PAGE_SLOTS { Piece::Page(page, run) } else { Piece::Slots(run) })
+            Some(if run.len() == PAGE_SLOTS {
+                Piece::Page(page, run)
+            } else {
+                Piece::Slots(page, run)
+            })
         })
     }
 }
