@@ -105,7 +105,7 @@ impl BackupView {
 
     /// Returns the content hash of a slot; 0 if it is empty.
     pub fn content_hash(&self, slot: Slot) -> u64 {
-        self.page_of(slot).map_or(0, |page| page.standalone_hash(slot.position() % PAGE_SLOTS))
+        self.page_of(slot).map_or(0, |page| page.standalone_hash(slot))
     }
 
     /// Returns the pieces of a slot's content: the changes since `earlier`, or everything.
@@ -117,8 +117,7 @@ impl BackupView {
     }
 
     fn export(&self, slot: Slot) -> SlotExport {
-        let index = slot.position() % PAGE_SLOTS;
-        let table = self.page_of(slot).and_then(|page| page.standalone_table(index));
+        let table = self.page_of(slot).and_then(|page| page.standalone_table(slot));
         SlotExport::for_backup(slot, table.as_ref())
     }
 

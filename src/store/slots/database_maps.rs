@@ -16,15 +16,15 @@ use super::page::{PAGE_COUNT, PAGE_SLOTS, SlotPage};
 use super::runs::{Piece, slots};
 use super::tables::SlotTables;
 use crate::collection::ValueFormat;
+use crate::encoding::content_hash;
 use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap, MAP_RECORDS, PAGE_MAP_RECORD};
 use crate::table::{Entry, KeyMeta, Location, Name, Table};
 
 /// The work of changing one mapping, in the meter's instructions.
 const MAP_CHANGE_WORK: u64 = 64;
 
-/// The version and expiry of a slot's record once it includes the page's mapping. They are fixed, so that the slot has the
-/// same hash in every export, and after [`SlotTables::dissolve_page_map`].
-const STANDALONE_META: KeyMeta = KeyMeta { version: 0, expiry: 0 };
+/// Shortens a hash to a version below 2⁴², which no write gives.
+const STANDALONE_VERSION_SHIFT: u32 = 22;
 
 impl SlotTables {
     /// Returns the number under which `slot` stores the keys of a client's `database`.
@@ -98,29 +98,27 @@ impl SlotTables {
     pub fn dissolve_page_map(&mut self, slot: Slot) {
         let page = self.page_of(slot).filter(|it| it.page_map != DatabaseMap::IDENTITY);
         let Some(page) = page else { return };
-        let first = slot.position() / PAGE_SLOTS * PAGE_SLOTS;
-        let slot_at = |index| Slot::new(u16::try_from(first + index).ok()?);
-        let maps: Vec<_> = (0..PAGE_SLOTS)
-            .filter_map(|it| Some((slot_at(it)?, page.standalone_map(it))))
+        let maps: Vec<_> = slots_of_page(slot.position() / PAGE_SLOTS)
+            .map(|it| (it, page.standalone_map(it)))
             .collect();
-        self.store_map(maps[0].0, PAGE_MAP_RECORD, DatabaseMap::IDENTITY, STANDALONE_META);
+        self.store_map(maps[0].0, PAGE_MAP_RECORD, DatabaseMap::IDENTITY, KeyMeta::default());
         for (slot, map) in maps {
-            self.store_map(slot, DATABASE_MAP_RECORD, map, STANDALONE_META);
+            self.store_map(slot, DATABASE_MAP_RECORD, map, standalone_meta(slot, map));
         }
     }
 
     /// Returns a copy-on-write snapshot of a slot's table, in which the slot stands alone.
     pub fn standalone_table(&self, slot: Slot) -> Table {
-        let index = slot.position() % PAGE_SLOTS;
-        self.page_of(slot).and_then(|page| page.standalone_table(index)).unwrap_or_else(Table::new)
+        self.page_of(slot).and_then(|page| page.standalone_table(slot)).unwrap_or_else(Table::new)
     }
 
     /// Returns the wrapping sum of the content hashes of all [standalone tables](Self::standalone_table).
     pub fn standalone_content_hash(&self) -> u64 {
-        let pages = (0..PAGE_COUNT).filter_map(|number| self.page(number));
-        let mapped = pages.filter(|page| page.page_map != DatabaseMap::IDENTITY);
-        let deltas =
-            mapped.flat_map(|page| (0..PAGE_SLOTS).map(|it| page.standalone_hash_delta(it)));
+        let pages = (0..PAGE_COUNT).filter_map(|number| Some((number, self.page(number)?)));
+        let mapped = pages.filter(|(_, page)| page.page_map != DatabaseMap::IDENTITY);
+        let deltas = mapped.flat_map(|(number, page)| {
+            slots_of_page(number).map(|it| page.standalone_hash_delta(it))
+        });
         deltas.fold(self.content_hash(), u64::wrapping_add)
     }
 
@@ -187,51 +185,77 @@ impl SlotTables {
 }
 
 impl SlotPage {
-    /// Returns a copy-on-write snapshot of the `index`th slot's table, in which that slot stands alone. Only its entries and
+    /// Returns a copy-on-write snapshot of a slot's table, in which the slot stands alone. Only its entries and
     /// its content hash are exact.
-    pub fn standalone_table(&self, index: usize) -> Option<Table> {
-        let mut table = self.table(index)?.clone();
+    pub fn standalone_table(&self, slot: Slot) -> Option<Table> {
+        let mut table = self.table(slot.position() % PAGE_SLOTS)?.clone();
         if self.page_map != DatabaseMap::IDENTITY {
             for name in MAP_RECORDS {
                 if let Some(position) = table.find(name.hash(), name) {
                     table.remove(position);
                 }
             }
-            let map = self.standalone_map(index);
+            let map = self.standalone_map(slot);
             if map != DatabaseMap::IDENTITY {
-                table.push(DATABASE_MAP_RECORD, &map.0, STANDALONE_META);
+                table.push(DATABASE_MAP_RECORD, &map.0, standalone_meta(slot, map));
             }
-            table.totals_mut().content_hash = self.standalone_hash(index);
+            table.totals_mut().content_hash = self.standalone_hash(slot);
         }
         Some(table)
     }
 
     /// Returns the content hash of [`Self::standalone_table`], and copies nothing.
-    pub fn standalone_hash(&self, index: usize) -> u64 {
-        let hash = self.table(index).map_or(0, |table| table.totals().content_hash);
-        hash.wrapping_add(self.standalone_hash_delta(index))
+    pub fn standalone_hash(&self, slot: Slot) -> u64 {
+        let hash =
+            self.table(slot.position() % PAGE_SLOTS).map_or(0, |table| table.totals().content_hash);
+        hash.wrapping_add(self.standalone_hash_delta(slot))
     }
 
-    fn standalone_hash_delta(&self, index: usize) -> u64 {
+    fn standalone_hash_delta(&self, slot: Slot) -> u64 {
         if self.page_map == DatabaseMap::IDENTITY {
             return 0;
         }
-        let map = Some(self.standalone_map(index)).filter(|&it| it != DatabaseMap::IDENTITY);
+        let map = Some(self.standalone_map(slot)).filter(|&it| it != DatabaseMap::IDENTITY);
         let added = map.map_or(0, |map| {
-            DATABASE_MAP_RECORD.content_hash_delta(ValueFormat::String, &map.0, STANDALONE_META)
+            DATABASE_MAP_RECORD.content_hash_delta(
+                ValueFormat::String,
+                &map.0,
+                standalone_meta(slot, map),
+            )
         });
-        self.map_records(index).map(Entry::content_hash).fold(added, u64::wrapping_sub)
+        self.map_records(slot).map(Entry::content_hash).fold(added, u64::wrapping_sub)
     }
 
-    /// Returns the one mapping that has the effect of both in the `index`th slot. A slot with nothing else needs none.
-    fn standalone_map(&self, index: usize) -> DatabaseMap {
-        let is_used =
-            self.table(index).is_some_and(|it| it.len() > self.map_records(index).count());
-        if is_used { self.page_map.then(self.slot_map(index)) } else { DatabaseMap::IDENTITY }
+    /// Returns the one mapping that has the effect of both in `slot`. A slot with nothing else needs none.
+    fn standalone_map(&self, slot: Slot) -> DatabaseMap {
+        let is_used = self
+            .table(slot.position() % PAGE_SLOTS)
+            .is_some_and(|it| it.len() > self.map_records(slot).count());
+        if is_used {
+            self.page_map.then(self.slot_map(slot.position() % PAGE_SLOTS))
+        } else {
+            DatabaseMap::IDENTITY
+        }
     }
 
-    fn map_records(&self, index: usize) -> impl Iterator<Item = &Entry> {
-        let table = self.table(index).filter(|it| it.totals().internal_count > 0);
+    fn map_records(&self, slot: Slot) -> impl Iterator<Item = &Entry> {
+        let table =
+            self.table(slot.position() % PAGE_SLOTS).filter(|it| it.totals().internal_count > 0);
         MAP_RECORDS.into_iter().filter_map(move |name| table?.get(name))
     }
+}
+
+/// Returns the version of a slot's record once it includes the page's mapping. It depends on no log entry, so the slot has the
+/// same hash in every export, and after [`SlotTables::dissolve_page_map`].
+///
+/// An entry's hash is a sum of terms for its value and its version, and has none for its slot. So the version must bind
+/// the mapping to the slot. Otherwise two slots could trade their mappings, and a backup would find the group's hash unchanged.
+fn standalone_meta(slot: Slot, map: DatabaseMap) -> KeyMeta {
+    let version = content_hash::of_bytes(slot.number().into(), &map.0) >> STANDALONE_VERSION_SHIFT;
+    KeyMeta { version, expiry: 0 }
+}
+
+fn slots_of_page(number: usize) -> impl Iterator<Item = Slot> {
+    let positions = number * PAGE_SLOTS..(number + 1) * PAGE_SLOTS;
+    positions.filter_map(|it| Slot::new(it.try_into().ok()?))
 }

@@ -170,3 +170,21 @@ fn a_swap_writes_a_record_for_each_page_where_it_wrote_one_for_each_slot() {
         assert_eq!(host.machine.content_hash(), before);
     }
 }
+
+/// An incremental backup passes over a group whose hash is unchanged.
+#[test]
+fn the_hash_of_a_backup_changes_when_two_slots_trade_their_mappings() {
+    for first_swap in ["0 0", "2 3"] {
+        let mut host = TestHost::new();
+        host.assert_replies(&format!(
+            "ACROSS SET a 1 => +OK
+             ACROSS KEYSPACE SWAPDB 0 1 => +OK
+             ACROSS SET b 2 => +OK
+             ACROSS IN 2 MSET a 3 b 4 => +OK
+             ACROSS KEYSPACE SWAPDB {first_swap} => +OK"
+        ));
+        let before = host.machine.content_hash();
+        host.send("ACROSS KEYSPACE SWAPDB 0 1");
+        assert_ne!(host.machine.content_hash(), before, "{first_swap}");
+    }
+}
