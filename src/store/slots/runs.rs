@@ -43,6 +43,16 @@ impl SlotTables {
         counts.sum()
     }
 
+    /// Returns the slot with the key of `database` that `rank` keys precede, in the order of slots.
+    pub fn slot_of_key_at(&self, database: u8, mut rank: u64) -> Option<Slot> {
+        let mut holds_it = |count: u64| rank.checked_sub(count).map(|rest| rank = rest).is_none();
+        let piece = self.pieces(0..SLOT_COUNT).find(|piece| {
+            let (Piece::Page(page, _) | Piece::Slots(page, _)) = piece;
+            holds_it(page.database_size(database).0)
+        })?;
+        piece.slots_with_tables().find(|&slot| holds_it(self.key_count_in(slot, database)))
+    }
+
     /// Returns the slots of `run` that have keys of `database`.
     pub fn slots_with_keys(&self, run: Range<u16>, database: u8) -> impl Iterator<Item = Slot> {
         let has_none = move |it: &Piece<'_>| matches!(it, Piece::Page(page, _) if page.database_size(database).0 == 0);

@@ -26,12 +26,15 @@ pub(crate) fn glance(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
+/// Picks a slot by its share of the keys. If its keys have all expired, the next slots are tried.
 fn random_key<'a>(space: &'a Keyspace<'_>) -> Option<&'a [u8]> {
-    let (start, number) = split_cursor(space.random_below(usize::MAX) as u64);
-    let mut slots = [start.number()..SLOT_COUNT, 0..start.number()]
-        .into_iter()
-        .flat_map(|run| space.tables().slots_with_keys(run, space.scope.database));
-    slots.find_map(|slot| pick_key(space, slot, number.into()))
+    let (tables, database) = (space.tables(), space.scope.database);
+    let draw = || space.random_below(usize::MAX) as u64;
+    let rank = draw().checked_rem(tables.key_count_in_run(0..SLOT_COUNT, database))?;
+    let first = tables.slot_of_key_at(database, rank)?.number();
+    let runs = [first..SLOT_COUNT, 0..first].into_iter();
+    runs.flat_map(|run| tables.slots_with_keys(run, database))
+        .find_map(|slot| pick_key(space, slot, draw()))
 }
 
 fn scan(space: &Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {

@@ -116,3 +116,17 @@ fn skipping_empty_slots_changes_no_reply_and_no_charge() {
     }
     expect_test::expect_file!["walk_charges.txt"].assert_eq(&lines.concat());
 }
+
+#[test]
+fn a_glance_picks_each_key_about_equally_often() {
+    let mut host = TestHost::new();
+    for key in 0..10 {
+        host.send(&format!("ACROSS MSET k{key} 1 {{t}}{key} 1"));
+    }
+    host.send("ACROSS IN 1 SET other 1");
+    let mut counts = BTreeMap::<_, u32>::new();
+    for _ in 0..4_000 {
+        *counts.entry(host.read("ACROSS GLANCE RANDOMKEY").1).or_default() += 1;
+    }
+    assert!(counts.len() == 20 && counts.values().all(|it| (140..260).contains(it)), "{counts:?}");
+}
