@@ -253,7 +253,7 @@ impl KeyPlacementReport {
                 None => " They spread if this load lasts.".to_owned(),
             },
             None if layout.is_automatic() => {
-                " Load does not spread them while slots move, or a node is down or has --auto-placement=false."
+                " Load does not spread them until all nodes have reported it, nor while slots move, or a node is down or has --auto-placement=false."
                     .to_owned()
             }
             None => String::new(),
