@@ -2,13 +2,14 @@
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 use sunstar::placement::META;
-use sunstar::reactor::{GroupError, PlacementOperation};
+use sunstar::reactor::{GroupError, Input, PlacementOperation};
 use sunstar::wire::client::encode_map_request;
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
 use sunstar_testbed::extent;
 
 use super::cluster::{Cluster, Faults, G1, G2, N1, N2, N3, for_each_frame};
+use super::governance::add_node;
 use super::replacement::{let_in, replace_in};
 
 const SEGMENT_BYTES: usize = 128 << 10;
@@ -115,6 +116,19 @@ fn a_group_is_born_while_one_node_is_down_and_not_while_two_are() {
         cluster.holders(G2) == founders && cluster.is_settled()
     });
     cluster.assert_replicas_agree();
+}
+
+/// A group might never form with a founder whose incarnation it does not know.
+#[test]
+fn no_group_is_founded_while_the_addition_of_a_node_is_not_applied() {
+    let mut cluster = started(3, 57);
+    let (leader, node) = (cluster.leader(META).expect("settled"), NodeId(4));
+    for operation in [add_node(node.0), JOIN] {
+        cluster.step(leader, Input::Placement { ticket: 0, operation });
+    }
+    cluster.run_rounds(500);
+    let map = cluster.map_of(leader);
+    assert!(map.node(node).is_some() && map.group(G2).is_none(), "{:?}", map.groups);
 }
 
 #[test]

@@ -44,13 +44,17 @@ impl PlacementChecks<'_> {
         };
         let map = master.map();
         match operation {
-            O::Join { .. } => self.check_new_group_quorum(master),
+            O::Join { .. } => {
+                self.check_log_applied()?;
+                self.check_new_group_quorum(master)
+            }
             O::JoinGroup { group, members, lanes } => {
                 self.check_log_applied()?;
                 let group = group.unwrap_or(master.next_group());
                 self.check_named_join(master, group, members.as_deref(), *lanes)
             }
             O::Policy { replicas: Some(replicas), .. } if *replicas != master.policy().replicas => {
+                self.check_log_applied()?;
                 self.check_all_nodes_up(master)
             }
             O::RemoveNode { node } => {
@@ -173,8 +177,8 @@ impl PlacementChecks<'_> {
         Err(new_refusal(GroupError::Refused, message).with_remedy(remedy))
     }
 
-    /// Checks that group 0 has applied its whole log. An unapplied command might give slots or
-    /// replicas to the group or node that is to be removed.
+    /// Checks that group 0 has applied its whole log. An unapplied command might add a node that no check
+    /// has seen, or give slots or replicas to the group or node that is to be removed.
     fn check_log_applied(&self) -> Result<(), GroupRefusal> {
         let is_applied = self.meta_leader.applied_index() == self.meta_leader.raft.last_index();
         if is_applied { Ok(()) } else { Err(master_busy_refusal()) }
