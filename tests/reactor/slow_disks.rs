@@ -62,6 +62,32 @@ fn a_follower_whose_disk_hangs_takes_no_entries_and_sends_readers_to_the_leader(
 }
 
 #[test]
+fn followers_acknowledge_new_entries_before_they_apply_earlier_ones() {
+    for does_disk_answer in [true, false] {
+        let (mut cluster, mut client) = started(1);
+        cluster.held.extend(cluster.others(LEADER));
+        let applied = |it: &Cluster, node| it.replica(node, G1).unwrap().applied_index;
+        client.send_put(&mut cluster, LEADER, "key", &[7; 4_000]);
+        cluster.run_rounds(2);
+        let before = applied(&cluster, LEADER);
+        cluster.held.clear();
+        cluster.run_until(10, |it| applied(it, LEADER) > before);
+        // This entry tells the followers that the long one is committed.
+        cluster.held.extend(cluster.others(LEADER));
+        let waiting = client.send_put(&mut cluster, LEADER, "key", b"later");
+        cluster.run_until(10, |it| it.replica(FOLLOWER, G1).unwrap().commit_index > before);
+        cluster.run_rounds(2);
+        assert_eq!(applied(&cluster, FOLLOWER), before);
+        if does_disk_answer {
+            cluster.held.clear();
+            assert_eq!(Client::answer(&mut cluster, waiting, 4).unwrap().outcome, Outcome::Ok);
+        }
+        let rounds = if does_disk_answer { 2 } else { 20 };
+        cluster.run_until(rounds, |it| applied(it, FOLLOWER) > before);
+    }
+}
+
+#[test]
 fn leaders_stay_and_commit_while_most_disks_are_slow() {
     for delays_ms in [[300, 300, 300], [400, 120, 150], [300, 300, 0]] {
         let (mut cluster, mut client) = started(1);

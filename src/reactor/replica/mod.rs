@@ -1,8 +1,9 @@
 //! One group's replica on this core: Raft, the state machine, and each subsystem's state for the group.
 //!
 //! The submodules have the operations that all subsystems use: status checks (`predicates`), log positions (`places`),
-//! log time (`clock`), `applying` entries, `serving` requests, and time-sliced `long_commands`.
+//! log time (`clock`), `applying` entries and its `apply_delay`, `serving` requests, and time-sliced `long_commands`.
 
+mod apply_delay;
 mod applying;
 pub(crate) mod clock;
 mod learners;
@@ -54,8 +55,7 @@ pub(crate) struct Replica {
     pub last_control_entry_index: Index,
     /// Whether this replica is listed in `Host::replicas_to_process`.
     pub needs_processing: bool,
-    /// Whether the previous event-loop turn deferred applying committed entries, so that this one must apply them.
-    pub was_apply_deferred: bool,
+    pub apply_delay: ApplyDelay,
     /// Raft's deadline as registered in `Host::timers`.
     pub raft_deadline: Time,
     /// The timeout of the replica's pending reads, as registered in `Host::read_timers`.
@@ -77,6 +77,19 @@ pub(crate) struct Replica {
     pub shard_master: MasterState,
     /// The entry in which a leader last proposed a newer version. It proposes no other until that index is applied.
     pub upgrade_proposal_index: Index,
+}
+
+/// What a follower's committed entries wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ApplyDelay {
+    None,
+    /// The log write of the entry `index`. Its completion schedules the replica.
+    LogWrite {
+        index: Index,
+        ends_at: Time,
+    },
+    /// The end of this turn, which sends the acknowledgement.
+    EndOfTurn,
 }
 
 impl Replica {
@@ -101,7 +114,7 @@ impl Replica {
             requests: PendingRequests::default(),
             memory: ReplicaMemoryState::default(),
             needs_processing: false,
-            was_apply_deferred: false,
+            apply_delay: ApplyDelay::None,
             raft_deadline,
             read_timer: None,
             incoming_snapshot: IncomingSnapshot::default(),
@@ -157,9 +170,12 @@ impl Replica {
 
     /// Whether the replica needs another event-loop turn to apply entries, since each turn applies a limited amount.
     pub(crate) fn has_more_to_apply(&self) -> bool {
-        !self.raft_output.committed.is_empty()
-            && (self.was_apply_deferred || !self.awaits_memory_to_apply())
-            || self.machine.is_suspended()
+        let is_due = match self.apply_delay {
+            ApplyDelay::None => !self.awaits_memory_to_apply(),
+            ApplyDelay::LogWrite { .. } => false,
+            ApplyDelay::EndOfTurn => true,
+        };
+        is_due && !self.raft_output.committed.is_empty() || self.machine.is_suspended()
     }
 
     /// The state's bytes as they count towards `--memory`. Dropped keys count until the state that replaces them is

@@ -1,10 +1,9 @@
 //! One replica's work in an event-loop turn: processes its Raft output, interleaved with the other subsystems' steps.
 
 use sunstar_base::Time;
-use sunstar_raft as raft;
 
 use crate::core::CoreState;
-use crate::replica::Replica;
+use crate::replica::{ApplyDelay, Replica};
 use crate::state::storage::persistence::StagingRole;
 
 impl Replica {
@@ -14,7 +13,7 @@ impl Replica {
         self.propose_forwarded(core, now);
         self.log_repair_completed();
         self.report_applied_index_to_raft(core, now);
-        self.was_apply_deferred = !self.was_apply_deferred && self.defers_applying();
+        self.update_apply_delay(now);
         let stager = self.staging_role(core, now);
         core.persistence.stage(self.group, &mut self.raft_output, stager);
         self.persist_noticed_loss(core);
@@ -25,7 +24,7 @@ impl Replica {
         // Put the empty vector back to reuse its allocation.
         self.raft_output.messages = messages;
         self.begin_time_slice(core, now);
-        if !self.was_apply_deferred
+        if self.apply_delay == ApplyDelay::None
             && (self.is_multi_lane() || self.may_apply_or_read(core))
             && self.may_apply(core, now)
         {
@@ -73,17 +72,4 @@ impl Replica {
             self.raft.accept(now, time, forwarded, &mut self.raft_output);
         }
     }
-
-    /// Whether a follower applies committed entries one event-loop turn later, so that its log write starts first. The
-    /// write is more urgent: the leader waits for it, while no client waits for a follower to apply.
-    fn defers_applying(&self) -> bool {
-        let cost = || self.raft_output.committed.iter().map(raft::Entry::cost).sum::<usize>();
-        !self.raft_output.entries.is_empty()
-            && !self.is_leader()
-            && !self.is_multi_lane()
-            && cost() >= DEFERRED_APPLY_BYTES_MIN
-    }
 }
-
-/// The minimum bytes of entries for which applying is deferred. Fewer are applied faster than an extra turn runs.
-const DEFERRED_APPLY_BYTES_MIN: usize = 2 << 10;
