@@ -39,6 +39,9 @@ static void check_call_depth(lua_State *L);
 #undef LUAL_BUFFERSIZE
 #define LUAL_BUFFERSIZE 2048
 
+/* Most strings are new, and each that shares their bucket costs a cache miss. The libraries alone have hundreds. */
+#define MINSTRTABSIZE 2048
+
 #include "lapi.c"
 #include "lcode.c"
 #include "ldebug.c"

@@ -251,10 +251,16 @@ static void push_entry(lua_State *L, struct Entry *entry) {
   lua_pushlightuserdata(L, entry);
 }
 
-/* Overwrites a field that a read-only table has. */
-static void overwrite(lua_State *L, Table *table, const char *name, TValue value) {
-  setobj2t(L, luaH_setstr(L, table, luaS_new(L, name)), &value);
+/* Finds a field that a read-only table has. Such a table is never resized, so the field stays where it is. */
+#define field_of(L, table, name) luaH_setstr(L, table, luaS_newliteral(L, name))
+
+static void overwrite(lua_State *L, Table *table, TValue *field, TValue value) {
+  setobj2t(L, field, &value);
   luaC_barriert(L, table, &value);
+}
+
+static void set_index(lua_State *L, Table *metatable, int globals) {
+  overwrite(L, metatable, field_of(L, metatable, "__index"), kept(L, globals, LUA_TTABLE));
 }
 
 static void run_chunk(lua_State *L, int chunk, int globals, struct Entry entry) {
@@ -280,23 +286,22 @@ void sandbox_compile(lua_State *L, const struct Terms *terms, const char *source
 
 void sandbox_eval(lua_State *L, const struct Terms *terms, void *natives, int chunk, int globals, const int input[2], struct Outcome *outcome) {
   Table *table = kept_table(L, globals);
-  overwrite(L, table, "KEYS", kept(L, input[0], LUA_TTABLE));
-  overwrite(L, table, "ARGV", kept(L, input[1], LUA_TTABLE));
+  TValue *keys = field_of(L, table, "KEYS"), *args = field_of(L, table, "ARGV");
+  overwrite(L, table, keys, kept(L, input[0], LUA_TTABLE));
+  overwrite(L, table, args, kept(L, input[1], LUA_TTABLE));
   begin(terms);
   run.natives = natives;
   run.keys = kept_table(L, input[0]);
   run.args = kept_table(L, input[1]);
   run_chunk(L, chunk, globals, (struct Entry){0, 1, outcome});
   /* The globals outlive the run, so they must not keep its objects. */
-  TValue absent;
-  setbvalue(&absent, 0);
-  overwrite(L, table, "KEYS", absent);
-  overwrite(L, table, "ARGV", absent);
+  setbvalue(keys, 0);
+  setbvalue(args, 0);
 }
 
 /* A library sees its globals through an empty proxy. */
 void sandbox_load(lua_State *L, const struct Terms *terms, void *natives, int chunk, int proxy, int globals, struct Outcome *outcome) {
-  overwrite(L, kept_table(L, proxy)->metatable, "__index", kept(L, globals, LUA_TTABLE));
+  set_index(L, kept_table(L, proxy)->metatable, globals);
   begin(terms);
   run.natives = natives;
   run_chunk(L, chunk, proxy, (struct Entry){0, 0, outcome});
@@ -304,7 +309,7 @@ void sandbox_load(lua_State *L, const struct Terms *terms, void *natives, int ch
 
 /* Continues the run that sandbox_load began. */
 void sandbox_invoke(lua_State *L, void *natives, int function, int globals, const int input[2], struct Outcome *outcome) {
-  overwrite(L, hvalue(gt(L))->metatable, "__index", kept(L, globals, LUA_TTABLE));
+  set_index(L, hvalue(gt(L))->metatable, globals);
   run.natives = natives;
   run.keys = kept_table(L, input[0]);
   run.args = kept_table(L, input[1]);
