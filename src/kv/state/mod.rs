@@ -5,6 +5,7 @@ pub(crate) mod applied;
 mod estimates;
 pub(crate) mod long_replies;
 pub(crate) mod metadata;
+pub(crate) mod moved_values;
 pub(crate) mod presence;
 pub(crate) mod removals;
 pub(crate) mod reply_parts;
@@ -23,6 +24,7 @@ use sunstar_store::slots::{LogEntryContext, Ownership, Savepoint, SlotTables};
 
 use self::estimates::Estimates;
 use self::long_replies::LongReplies;
+use self::moved_values::MovedValues;
 use self::presence::Presence;
 use self::removals::PendingRemovals;
 use self::scratch_copies::ScratchCopies;
@@ -55,6 +57,7 @@ pub(crate) struct State {
     /// The count of random numbers drawn by reads, so that two reads at the same log index differ.
     pub(crate) random_numbers_drawn: Cell<u64>,
     pub(crate) estimates: Estimates,
+    pub(crate) moved_values: MovedValues,
     /// The buffer of an earlier read's reply, for the next one.
     pub(crate) spare_reply: Cell<Vec<u8>>,
     pub(crate) read_memory_budget: MemoryBudget,
@@ -103,6 +106,7 @@ impl State {
             wakeups: Vec::new(),
             presence: Presence::default(),
             estimates: Estimates::default(),
+            moved_values: MovedValues::default(),
             spare_reply: Cell::default(),
             paused_wait_queues: BTreeSet::new(),
             over_limit_scripts: Vec::new(),

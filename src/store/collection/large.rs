@@ -578,7 +578,11 @@ fn score_keyed_item(item: Item<'_>) -> Item<'_> {
     Item { order: score::sort_key(score::decode(item.value)), ..item }
 }
 
-#[inline]
+#[inline(always)]
+#[expect(
+    clippy::inline_always,
+    reason = "the hashes of consecutive items are then computed side by side"
+)]
 pub(super) fn item_hash(item: Item<'_>) -> u64 {
     if item.needs_chunking() {
         return item.sum_of_chunk_hashes();

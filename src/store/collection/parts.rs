@@ -256,14 +256,31 @@ pub(crate) fn encode_string_part(
 }
 
 impl LargeCollection {
+    /// Builds a collection from an untrusted first part, which is parsed only once if it is a full copy of moderate
+    /// size. A malformed one gives `None`, and charges nothing.
+    pub(crate) fn from_untrusted_part(kind: Kind, part: &[u8]) -> Option<Self> {
+        let mut large = Self::new(kind);
+        large.apply_changes(part, false).map(|()| large)
+    }
+
     /// Applies one serialized batch of element changes, which [`ValueFormat::validate`] must have accepted.
     pub(crate) fn apply_part(&mut self, part: &[u8]) {
+        self.apply_changes(part, true);
+    }
+
+    /// Unless `is_valid` is known, what follows the first run is validated before anything changes.
+    fn apply_changes(&mut self, mut part: &[u8], mut is_valid: bool) -> Option<()> {
         // A full copy has its items in order, so they are appended a run at a time.
         let mut run = Vec::with_capacity(RUN_ITEMS_MAX.min(part.len() / 8));
-        for change in decode_changes(self.kind, part) {
+        while !part.is_empty() {
+            let change = decode_item_change(self.kind, &mut part)?;
             let appends = matches!(change, Put(item) if self.can_append(&run, item));
-            if !run.is_empty() && (!appends || run.len() == RUN_ITEMS_MAX) {
-                self.append(&mut run);
+            if !appends || run.len() == RUN_ITEMS_MAX {
+                is_valid = is_valid || ValueFormat::NextPart(self.kind).is_valid(part);
+                is_valid.then_some(())?;
+                if !run.is_empty() {
+                    self.append(&mut run);
+                }
             }
             match change {
                 Put(item) if appends => run.push(item),
@@ -273,6 +290,7 @@ impl LargeCollection {
             }
         }
         self.append(&mut run);
+        Some(())
     }
 
     fn apply_chunk(&mut self, chunk: Chunk<'_>) {

@@ -260,6 +260,41 @@ fn malformed_values_are_refused() {
 }
 
 #[test]
+fn an_untrusted_part_loads_like_a_validated_one_and_a_malformed_one_charges_nothing() {
+    let (kind, mut rng) = (Kind::Hash, fastrand::Rng::with_seed(1));
+    let format = ValueFormat::FirstPart(kind);
+    // The second length has several runs.
+    for len in [300, 20_000] {
+        let mut source = Collection::new(kind);
+        (0..len).for_each(|it: u32| _ = source.put(it.to_string().as_bytes(), b"value"));
+        let (_, whole, _) = to_large_collection(&source).encode_next_part(
+            None,
+            ValueDiffCursor::default(),
+            usize::MAX,
+        );
+        let (unordered, short) = (whole.repeat(2), whole[..whole.len() - 1].to_vec());
+        let mut parts = vec![[&unordered[..], &short].concat(), unordered, short, whole.clone()];
+        parts.extend((0..8).map(|_| {
+            let mut damaged = whole.clone();
+            damaged[rng.usize(..whole.len())] ^= 1 << rng.u8(..3);
+            damaged
+        }));
+        for (number, part) in parts.iter().enumerate() {
+            sunstar_meter::begin_call(u64::MAX);
+            let validated = format.is_valid(part).then(|| {
+                let mut large = LargeCollection::new(kind);
+                large.apply_part(part);
+                large.hash()
+            });
+            let expected = (validated, sunstar_meter::used());
+            sunstar_meter::begin_call(u64::MAX);
+            let hash = LargeCollection::from_untrusted_part(kind, part).map(|it| it.hash());
+            assert_eq!((hash, sunstar_meter::used()), expected, "{len} fields, part {number}");
+        }
+    }
+}
+
+#[test]
 fn loading_parts_has_the_effect_and_the_charge_of_single_puts() {
     for (kind, len) in [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet].into_iter().zip(5_000..)
     {

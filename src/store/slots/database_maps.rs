@@ -179,7 +179,7 @@ impl SlotTables {
     }
 
     #[inline]
-    fn page_of(&self, slot: Slot) -> Option<&SlotPage> {
+    pub(super) fn page_of(&self, slot: Slot) -> Option<&SlotPage> {
         self.page(slot.position() / PAGE_SLOTS)
     }
 }

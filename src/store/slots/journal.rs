@@ -31,6 +31,9 @@ const UNDO_RECORD_OVERHEAD: u64 = 128;
 /// The most undo records for which the journal keeps its allocation from one command to the next.
 const REUSED_CAPACITY_MAX: usize = 64;
 
+/// The most undo logs of collections that are kept likewise. A job queue's script edits about half as many.
+const SPARE_LOGS_MAX: usize = 16;
+
 /// The undo records of the running command or script. Not persisted, but identical on every replica.
 #[derive(Default)]
 pub(super) struct UndoJournal {
@@ -41,8 +44,9 @@ pub(super) struct UndoJournal {
     pub(super) saved_entries: Set<(Slot, usize)>,
     /// For each edited large collection, by slot and position, the elements whose old values are saved for undo.
     saved_items: Map<(Slot, usize), SavedItemKeys>,
-    /// A cleared collection undo log from an earlier call, reused to avoid allocations.
-    pub(super) spare_undo_log: Option<Box<UndoLog>>,
+    /// Cleared undo logs of collections from earlier calls, reused to avoid allocations.
+    #[expect(clippy::vec_box, reason = "an undo record takes the box")]
+    spare_undo_logs: Vec<Box<UndoLog>>,
     /// The memory estimate of the undo records, which depends only on their content.
     pub(super) bytes: u64,
     /// The behaviour of the cluster version that the command runs under, which decides how memory use is counted.
@@ -102,8 +106,12 @@ impl UndoJournal {
     pub(super) fn begin_undo_log(&mut self, location: (Slot, usize)) -> Box<UndoLog> {
         let copied =
             if self.saved_items.is_empty() { None } else { self.saved_items.remove(&location) };
-        let spare = self.spare_undo_log.take();
-        UndoLog::new(self.bytes, copied.unwrap_or_default(), self.rules, spare)
+        UndoLog::new(self.bytes, copied.unwrap_or_default(), self.rules, self.spare_undo_logs.pop())
+    }
+
+    pub(super) fn recycle_undo_log(&mut self, mut log: Box<UndoLog>) {
+        log.clear();
+        self.spare_undo_logs.extend((self.spare_undo_logs.len() < SPARE_LOGS_MAX).then_some(log));
     }
 
     /// Remembers which elements' old values `log` has saved, so later edits of the collection need not save them again.

@@ -296,8 +296,8 @@ impl SlotTables {
 
     /// Returns the version of the last removal of a single key from `slot`. See also [`Self::last_bulk_removal_version`].
     pub fn last_key_removal_version(&self, slot: Slot) -> u64 {
-        let page = self.page(slot.position() / PAGE_SLOTS);
-        page.map_or(0, |page| page.last_key_removal_versions[slot.position() % PAGE_SLOTS])
+        self.page_of(slot)
+            .map_or(0, |page| page.last_key_removal_versions[slot.position() % PAGE_SLOTS])
     }
 
     /// Returns the version of the last log entry that may have removed many keys at once. Such removals do not show in

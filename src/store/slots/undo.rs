@@ -79,9 +79,8 @@ impl SlotTables {
             meter::tick(10);
             match record.operation {
                 UndoOp::SlotCleared(cleared) => self.discard_cleared_slot(*cleared),
-                UndoOp::CollectionEdited { mut undo_log, .. } => {
-                    undo_log.clear();
-                    self.journal.spare_undo_log = Some(undo_log);
+                UndoOp::CollectionEdited { undo_log, .. } => {
+                    self.journal.recycle_undo_log(undo_log);
                 }
                 _ => {}
             }

@@ -346,9 +346,16 @@ impl Entry {
         self.set_version_and_flags(meta);
     }
 
-    /// Creates an entry without a key from one segment of a value's [transfer encoding](Self::encode_next_part).
-    pub fn from_part(format: ValueFormat, value: &[u8]) -> Self {
-        Self::from_parts([(format, value)])
+    /// Creates an entry without a key from the only segment of a value's [transfer encoding](Self::encode_next_part),
+    /// whose format has `flags`. Returns `None` if it is malformed.
+    pub fn from_untrusted_part(flags: u8, value: &[u8]) -> Option<Self> {
+        let format = ValueFormat::from_flags(flags).filter(|it| !it.is_continuation())?;
+        let ValueFormat::FirstPart(kind) = format else {
+            return format.is_valid(value).then(|| Self::from_parts([(format, value)]));
+        };
+        let (mut entry, large) = (Self::EMPTY, LargeCollection::from_untrusted_part(kind, value)?);
+        entry.set_large_collection(large, KeyMeta::default(), LazyFreeHandle::default());
+        Some(entry)
     }
 
     /// Creates an entry without a key from the segments of a value's transfer encoding.

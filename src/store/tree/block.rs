@@ -239,11 +239,16 @@ impl SortedItemBlock {
         let mut block = Self::zeroed(size);
         let bytes = block.bytes_mut();
         header.write(bytes);
-        let mut offset = 0;
+        // Reading back the word that holds the previous key would stall the CPU. The first words reach into the spans.
+        let (mut word, mut offset) = (0_u64, 0);
+        for (at, item) in items.clone().enumerate() {
+            word = word.unbounded_shl(8 * u32::from(header.encoding.width))
+                | header.encoding.distance_of(item.order);
+            bytes[header.sort_key_word_range(at)].copy_from_slice(&word.to_be_bytes());
+        }
         for (at, item) in items.enumerate() {
             offset += item.size();
             set_item_span(bytes, at + 1, offset, item.name.len());
-            header.set_sort_key(bytes, at, item.order);
             let start = bytes.len() - offset;
             item.write(&mut bytes[start..][..item.size()]);
         }
@@ -440,9 +445,8 @@ impl BlockHeader {
 
     #[inline]
     fn set_sort_key(self, bytes: &mut [u8], at: usize, order: u64) {
-        let distance = (order - self.encoding.base_sort_key) >> self.encoding.delta_shift_bits;
-        let word =
-            self.sort_key_word(bytes, at) & !self.encoding.encodable_key_delta_max() | distance;
+        let word = self.sort_key_word(bytes, at) & !self.encoding.encodable_key_delta_max()
+            | self.encoding.distance_of(order);
         bytes[self.sort_key_word_range(at)].copy_from_slice(&word.to_be_bytes());
     }
 }
@@ -458,6 +462,11 @@ impl SortKeyEncoding {
         let code = Self { base_sort_key: first, delta_shift_bits: shift, width };
         let below = ((code.encodable_key_delta_max() - steps) / 2).min(first >> shift);
         Self { base_sort_key: first - (below << shift), ..code }
+    }
+
+    #[inline]
+    const fn distance_of(self, order: u64) -> u64 {
+        (order - self.base_sort_key) >> self.delta_shift_bits
     }
 
     #[inline]

@@ -21,15 +21,13 @@ impl<'a> Item<'a> {
         self.name.len() + self.value.len()
     }
 
-    /// Copies the name and value into `out`, which has exactly their size. Skips `memcpy` for an empty part.
-    #[inline]
+    /// Copies the name and value into `out`, which has exactly their size.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call costs as much as the copy")]
     pub(super) fn write(&self, out: &mut [u8]) {
         let (name, value) = out.split_at_mut(self.name.len());
-        for (out, bytes) in [(name, self.name), (value, self.value)] {
-            if !bytes.is_empty() {
-                out.copy_from_slice(bytes);
-            }
-        }
+        copy_short(name, self.name);
+        copy_short(value, self.value);
     }
 
     pub(crate) fn concat_name_value(&self) -> Vec<u8> {
@@ -37,6 +35,22 @@ impl<'a> Item<'a> {
         sunstar_meter::append_with_yields(&mut bytes, self.name);
         sunstar_meter::append_with_yields(&mut bytes, self.value);
         bytes
+    }
+}
+
+/// Like `copy_from_slice`. Most names and values fit two words, which take less time than a call of `memcpy`.
+#[inline(always)]
+fn copy_short(out: &mut [u8], bytes: &[u8]) {
+    fn copy_ends<const N: usize>(out: &mut [u8], bytes: &[u8]) {
+        let last = bytes.len() - N;
+        out[..N].copy_from_slice(&bytes[..N]);
+        out[last..][..N].copy_from_slice(&bytes[last..]);
+    }
+    match bytes.len() {
+        0 => {}
+        4..8 => copy_ends::<4>(out, bytes),
+        8..=16 => copy_ends::<8>(out, bytes),
+        _ => out.copy_from_slice(bytes),
     }
 }
 

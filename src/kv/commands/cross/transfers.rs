@@ -5,7 +5,6 @@
 
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Flags, KeyspaceEventRule};
-use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::table::Entry;
 use sunstar_store::table::records::{PIECEWISE_TRANSFER_PREFIX, temp_txn_value_record_name};
@@ -104,8 +103,8 @@ fn decode_moved_value(
             Ok(Some(entry))
         }
         &[flags] => {
-            let form = ValueFormat::validate(flags, value).filter(|it| !it.is_continuation());
-            Ok(Some(Entry::from_part(form.ok_or(MALFORMED)?, value)))
+            let rules = space.rules();
+            space.state_mut().moved_values.decode(rules, flags, value).map(Some).ok_or(MALFORMED)
         }
         _ => Err(MALFORMED),
     }

@@ -18,6 +18,7 @@ use crate::commands::cross::{home, local, participant, pipelines};
 use crate::commands::rehearsal::prepare;
 use crate::commands::transactions::once;
 use crate::locks::queue::{self, WantedLocks};
+use crate::state::moved_values::MovedValues;
 
 /// Runs a two-phase commit request. Rejects it if the cluster version is too old for it, or it is in the wrong slot.
 pub(super) fn run_txn_step(
@@ -31,7 +32,7 @@ pub(super) fn run_txn_step(
     if step.header().is_some_and(|it| it.covers_all_slots_in_group) && !rules.prepares_groups() {
         return Err(MALFORMED);
     }
-    match *step {
+    let outcome = match *step {
         RunIfKeysInGroup(call) => local::run_in_one_group(space, call, reply),
         AcquirePipelineLock(nonce, keys) if !rules.locks_keys() => {
             slot_locks::lock_available_keys(space, nonce, keys, reply)
@@ -65,7 +66,11 @@ pub(super) fn run_txn_step(
         ResolveDecision(it) if is_home(it) => write_answer(reply, &home::resolve_txn(space, &it)),
         RemoveDecision(it) if is_home(it) => home::forget_decision(space, &it, reply),
         _ => Err(MALFORMED),
+    };
+    if matches!(step, Commit { .. } | CommitPrepared(_) | Abort(_)) {
+        space.state_mut().moved_values = MovedValues::default();
     }
+    outcome
 }
 
 pub(super) fn run_lock_call(
