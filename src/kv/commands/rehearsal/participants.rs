@@ -79,12 +79,11 @@ pub(super) struct Participant {
     first_clock_sample: Option<ClockSample>,
     /// The wall-clock time, in milliseconds, that the slot's group reported in its latest response.
     last_response_ms: u64,
-    /// The transaction's uncommitted writes to this slot (length-prefixed), their count, and the sum of their hashes.
-    writes: Vec<u8>,
-    pub(super) write_count: u64,
+    /// The transaction's uncommitted writes to this slot, and the sum of their hashes.
+    pub(super) writes: Vec<Vec<u8>>,
     replies_digest: u64,
-    /// How many of the transaction's uncommitted writes (bytes, count) the slot has applied to its copies of the keys.
-    writes_applied_to_copy: (usize, u64),
+    /// How many of the transaction's uncommitted writes the slot has applied to its copies of the keys.
+    writes_applied_to_copy: usize,
     /// Unsent queries that tell the slot to make temporary copies of keys. They are prepended to its next request.
     pub(super) pending_key_loads: Vec<u8>,
     /// The ID of the temporary key copies that the slot holds for this transaction, and how many requests used them.
@@ -235,16 +234,14 @@ impl Participants {
         is_replayed: bool,
     ) {
         let participant = self.by_slot.entry(slot).or_default();
-        self.written_slots.extend((participant.write_count == 0).then_some(slot));
+        self.written_slots.extend(participant.writes.is_empty().then_some(slot));
         self.write_bytes += size_of::<u32>() + request.len();
-        push_argument(&mut participant.writes, request);
+        participant.writes.push(request.to_vec());
         let hash = &mut participant.replies_digest;
         *hash = hash.wrapping_add(digest_of_write(request_digest(request), reply));
-        (participant.write_count, participant.must_keep_scratch_copy) =
-            (participant.write_count + 1, true);
+        participant.must_keep_scratch_copy = true;
         if is_replayed {
-            participant.writes_applied_to_copy =
-                (participant.writes.len(), participant.write_count);
+            participant.writes_applied_to_copy = participant.writes.len();
         }
     }
 
@@ -252,15 +249,14 @@ impl Participants {
     pub(super) fn discard_writes(&mut self) {
         for slot in std::mem::take(&mut self.written_slots) {
             let participant = self.participant(slot);
-            (participant.writes, participant.write_count, participant.replies_digest) =
-                Default::default();
+            (participant.writes, participant.replies_digest) = Default::default();
         }
     }
 
     /// Builds the two-phase commit's `PREPARE` requests: first for the written slots, then for those only read.
     pub(super) fn into_prepare_requests(mut self, mut read_sets: Queries) -> MessagesBySlot {
         let mut slots = std::mem::take(&mut self.written_slots);
-        slots.extend(read_sets.keys().filter(|slot| self.by_slot[slot].write_count == 0));
+        slots.extend(read_sets.keys().filter(|slot| self.by_slot[slot].writes.is_empty()));
         let parts = slots.into_iter().map(|slot| {
             let mut head = Vec::new();
             self.execution_context(slot, 0).encode(&mut head);
@@ -270,7 +266,9 @@ impl Participants {
             head.extend(own.replies_digest.to_le_bytes());
             head.extend(scratch.to_le_bytes());
             let read_set = read_sets.remove(&slot).unwrap_or_default();
-            (slot, call_of([PREPARE_PLAN_TAG, &head, &read_set, &own.writes]))
+            let mut body = call_of([PREPARE_PLAN_TAG, &head, &read_set]);
+            push_nested_call(&mut body, &own.writes);
+            (slot, body)
         });
         parts.collect()
     }
@@ -368,12 +366,12 @@ impl Participants {
         let (scratch_copy_id, earlier_requests) =
             own.scratch_id_and_requests.take_if(|_| is_copy).unwrap_or(fresh);
         if is_copy {
-            let (mut first, (bytes, count)) =
+            let (mut first, count) =
                 (std::mem::take(&mut own.pending_key_loads), own.writes_applied_to_copy);
-            if count < own.write_count {
-                let replay = [QUERY_REPLAY_WRITES, &count.to_le_bytes(), &own.writes[bytes..]];
-                push_query(&mut first, &replay);
-                own.writes_applied_to_copy = (own.writes.len(), own.write_count);
+            if count < own.writes.len() {
+                let (count, writes) = ((count as u64).to_le_bytes(), call_of(&own.writes[count..]));
+                push_query(&mut first, &[QUERY_REPLAY_WRITES, &count, &writes]);
+                own.writes_applied_to_copy = own.writes.len();
             }
             queries.splice(..0, first);
         }
@@ -424,6 +422,16 @@ impl QueryBatch {
 
 pub(super) fn push_query(queries: &mut Vec<u8>, words: &[&[u8]]) {
     push_argument(queries, &call_of(words));
+}
+
+/// Appends `call_of(arguments)` as one argument, and copies each only once.
+fn push_nested_call(call: &mut Vec<u8>, arguments: &[Vec<u8>]) {
+    let length: usize = arguments.iter().map(|it| size_of::<u32>() + it.len()).sum();
+    call.reserve(size_of::<u32>() + length);
+    call.extend(u32::try_from(length).expect("calls are far below 4 GiB").to_le_bytes());
+    for argument in arguments {
+        push_argument(call, argument);
+    }
 }
 
 pub(super) fn encode_query(words: &[&[u8]]) -> Vec<u8> {

@@ -484,7 +484,7 @@ impl RehearsalRun {
     fn next_rng_position(&mut self, key: &[u8], writes: bool) -> u64 {
         self.read_count += 1;
         if writes {
-            self.groups.participant(self.groups.slot_of(key)).write_count
+            self.groups.participant(self.groups.slot_of(key)).writes.len() as u64
         } else {
             !self.read_count
         }
