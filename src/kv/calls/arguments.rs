@@ -24,6 +24,13 @@ impl<'a> Args<'a> {
         self.command.id
     }
 
+    /// Returns the client's command that an internal call carries after its name, or `None` if that is malformed.
+    pub(crate) fn carried_command(self) -> Option<Self> {
+        let all = &self.all[1..];
+        let command = Command::for_client(all[0]).filter(|it| it.arity_ok(all.len()))?;
+        Some(Self { command, all })
+    }
+
     /// Returns the command's keys. An empty key that a script declares belongs to no slot, and is left out.
     pub(crate) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
         let Self { command, all } = self;

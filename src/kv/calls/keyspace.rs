@@ -238,12 +238,12 @@ impl<'a> Keyspace<'a> {
     /// Rejects a key that is too long, or that is in a slot which the command may not use.
     pub(crate) fn check_key(&self, key: &[u8]) -> Outcome {
         self.check_key_length(key)?;
-        self.check_key_slot(key)
+        self.check_slot_in_scope(Slot::of_key(key))
     }
 
     #[inline]
-    pub(crate) fn check_key_slot(&self, key: &[u8]) -> Outcome {
-        match Slot::of_key(key) {
+    pub(crate) fn check_slot_in_scope(&self, slot: Slot) -> Outcome {
+        match slot {
             slot if slot == self.slot => Ok(()),
             _ if !self.scope.is_across || self.cross_slot_requests.is_some() => Err(CROSS_SLOT),
             slot => self.check_slot_served(slot),

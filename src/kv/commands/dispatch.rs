@@ -25,8 +25,15 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     // A script may get data among its keys. Its commands check the length of those that they use.
     let takes_data =
         command.has(Flags::NO_MANDATORY_KEYS) && space.rules().takes_long_script_keys();
-    let check =
-        |key: &[u8]| if takes_data { space.check_key_slot(key) } else { space.check_key(key) };
+    let mut first_slot = None;
+    let mut check = |key: &[u8]| {
+        if !takes_data {
+            space.check_key_length(key)?;
+        }
+        let slot = Slot::of_key(key);
+        first_slot.get_or_insert(slot);
+        space.check_slot_in_scope(slot)
+    };
     let checked = match command.single_key_position().and_then(|at| args.get(at)) {
         Some(key) if !command.has(Flags::NO_MANDATORY_KEYS) => check(key),
         _ => args.keys().try_for_each(check),
@@ -45,11 +52,8 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     if command.has(Flags::ELEMENTS) {
         args.iter().try_for_each(|argument| space.check_value_length(argument.len()))?;
     }
-    if space.scope.is_across
-        && let Some(key) = args.keys().next()
-    {
-        space.slot = Slot::of_key(key);
-    }
+    // All keys are in the current slot, unless the scope allows others.
+    space.slot = first_slot.unwrap_or(space.slot);
     if space.tables().tracks_usage() {
         space.touch_keys(args);
     }

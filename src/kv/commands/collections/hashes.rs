@@ -1,5 +1,6 @@
 //! Hash commands.
 
+use sunstar_base::decimal;
 use sunstar_commands::{HashCommand, Id};
 use sunstar_store::collection::Kind::Hash;
 
@@ -115,7 +116,7 @@ fn hincrby(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         let current = current.ok_or(static_error("ERR hash value is not an integer"))?;
         let overflow = static_error("ERR increment or decrement would overflow");
         let sum = current.checked_add(by).ok_or(overflow)?;
-        hash.put_keep_ttl(args[2], sum.to_string().as_bytes());
+        hash.put_keep_ttl(args[2], decimal::Decimal::new(sum).as_slice());
         reply.integer(sum);
         Ok(())
     })?

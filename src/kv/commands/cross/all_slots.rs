@@ -1,7 +1,7 @@
 //! Runs a keyspace-wide command in a cross-group transaction: sends it to each slot range and merges the replies.
 
 use sunstar_base::Slot;
-use sunstar_commands::{Command, Id};
+use sunstar_commands::Id;
 
 use super::requests::{MaybeReply, request_from_slot};
 use crate::calls::arguments::arg_eq;
@@ -16,15 +16,13 @@ pub(crate) fn handle_keyspace_call(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let all = &args.all[1..];
-    let command =
-        Command::for_client(all[0]).filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
+    let args = args.carried_command().ok_or(MALFORMED)?;
     // Validate the arguments of `FLUSHALL` and `FLUSHDB`, except from a script, which is exempt for compatibility.
-    let is_checked = matches!(command.id, Id::FLUSHALL | Id::FLUSHDB) && space.slot_range.is_none();
-    match all {
+    let is_checked = matches!(args.id(), Id::FLUSHALL | Id::FLUSHDB) && space.slot_range.is_none();
+    match args.all {
         [_, _, _, ..] if is_checked => Err(SYNTAX),
         [_, mode] if is_checked && !arg_eq(mode, "ASYNC") && !arg_eq(mode, "SYNC") => Err(SYNTAX),
-        _ => run_keyspace_command(space, Args { command, all }, reply),
+        _ => run_keyspace_command(space, args, reply),
     }
 }
 

@@ -1,7 +1,7 @@
 //! `DBSIZE`, `KEYS`, `RANDOMKEY` and `SCAN` as one read of a group that has all slots.
 
 use sunstar_base::SLOT_COUNT;
-use sunstar_commands::{Command, Id};
+use sunstar_commands::Id;
 
 use super::scan_page::{join_cursor, parse_cursor, split_cursor, write_reply};
 use super::slots::{SCANNED_KEYS_MAX, ScanArgs, ScanResult, pick_key};
@@ -11,16 +11,14 @@ use crate::calls::{Args, Keyspace, Outcome, Reply};
 /// Handles `GLANCE command…`. It replies as Redis does, unless that takes several steps. It then fails as for keys in
 /// another group, so that the gateway walks through the slots.
 pub(crate) fn glance(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let all = &args.all[1..];
-    let command = Command::for_client(all[0]).filter(|it| it.arity_ok(all.len()));
-    let command = command.filter(|_| !space.is_in_log_entry()).ok_or(MALFORMED)?;
+    let args = args.carried_command().filter(|_| !space.is_in_log_entry()).ok_or(MALFORMED)?;
     space.check_all_slots_readable()?;
     let (tables, database) = (space.tables(), space.scope.database);
-    match command.id {
+    match args.id() {
         Id::DBSIZE => reply.integer(tables.key_count_in_run(0..SLOT_COUNT, database).cast_signed()),
         Id::RANDOMKEY => reply.maybe_bulk(random_key(space)),
-        Id::SCAN => return scan(space, all, reply),
-        Id::KEYS => return keys(space, all[1], reply),
+        Id::SCAN => return scan(space, &args, reply),
+        Id::KEYS => return keys(space, args[1], reply),
         _ => return Err(MALFORMED),
     }
     Ok(())

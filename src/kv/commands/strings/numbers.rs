@@ -1,5 +1,6 @@
 //! The increment and decrement commands on numeric strings.
 
+use sunstar_base::decimal;
 use sunstar_commands::Id;
 use sunstar_store::string::StrRef;
 
@@ -18,7 +19,7 @@ pub(super) fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     let current = current.ok_or(NOT_AN_INTEGER)?;
     let overflow = static_error("ERR increment or decrement would overflow");
     let sum = current.checked_add(by).ok_or(overflow)?;
-    space.put_keeping_ttl(args[1], sum.to_string().as_bytes());
+    space.put_keeping_ttl(args[1], decimal::Decimal::new(sum).as_slice());
     reply.integer(sum);
     Ok(())
 }
