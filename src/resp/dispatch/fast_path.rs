@@ -25,7 +25,7 @@ use crate::commands::{ExecutionMode, execution_mode};
 use crate::connection::{Connection, LoggedArgs, Pending};
 use crate::context::{FastBatch, FastRead, Offer, Target, push_scope_and_name};
 use crate::gateway::Gateway;
-use crate::plan::AccessMode;
+use crate::plan::{AccessMode, reads_all_slots};
 use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, KeyError, keys};
 use crate::stats::Timing;
 
@@ -37,9 +37,6 @@ const INPUT_BYTES_MAX: usize = 256 << 10;
 
 /// The reads that have routes of their own, or whose reply depends on whether it can be fetched in pieces.
 const SPECIAL_READS: Flags = Flags::BLOCKING.union(Flags::KEY_PATTERNS);
-
-/// The reads of all slots: `DBSIZE`, `KEYS`, `RANDOMKEY` and `SCAN`.
-const KEYSPACE_READS: Flags = Flags::KEYSPACE.union(Flags::SAMPLES);
 
 impl Gateway {
     /// Lets the commands in `input` take the fast path if they qualify and the planner agrees. The first is parsed already: it
@@ -84,11 +81,11 @@ impl Gateway {
         let database = state.client_modes.database;
         let Offer { reads, calls, parser } = offer;
         let mut add = |command: &'static Command, args: Args<'_>, input_end| {
-            let is_glance = command.has(KEYSPACE_READS);
+            let is_glance = reads_all_slots(command);
             let ((key, slot), is_across) = match keys::command_key_and_slot(command, args) {
                 _ if is_glance => {
-                    let has_all = self.cx.is_single_group && state.mode().proxies();
-                    (has_all.then(Default::default)?, true)
+                    let is_allowed = self.router.plan_context(&self.cx, state).allows_glances();
+                    (is_allowed.then(Default::default)?, true)
                 }
                 Ok(found) => (found?, false),
                 Err(KeyError::CrossSlot) => (self.key_of_one_group(state, command, args)?, true),
@@ -132,7 +129,7 @@ impl Gateway {
             }
         }
         // A reply that exceeds a frame costs a second round here. A lone read that may have one gains too little for that.
-        let gains = offer.reads.len() > 1 || command.has(Flags::FAST | KEYSPACE_READS);
+        let gains = offer.reads.len() > 1 || command.has(Flags::FAST) || reads_all_slots(command);
         (gains && self.cx.fast_path.has_room(target, offer, &self.cx.calls.client))
             .then_some(target)
     }
@@ -274,7 +271,7 @@ fn plain_read(before: Option<&'static Command>, args: Args<'_>) -> Option<&'stat
         && !command.has(SPECIAL_READS)
         && command.arity_ok(args.len())
         && (matches!(execution_mode(command.id), ExecutionMode::RoutedByKeys)
-            || command.has(KEYSPACE_READS));
+            || reads_all_slots(command));
     is_plain.then_some(command)
 }
 

@@ -32,7 +32,7 @@ pub(crate) use route::{
 pub(crate) use sources::{ScriptSource, ScriptSources, encode_script_hashes, names_publish};
 pub(crate) use split::{ABORTED_REPLY, SplitCommand};
 pub(crate) use steps::{CommitBatchingInfo, StepId, StepRequest, Steps};
-pub(crate) use summary::{CommandSummary, Traits, block_timeout, is_one_slot};
+pub(crate) use summary::{CommandSummary, Traits, block_timeout, is_one_slot, reads_all_slots};
 pub(crate) use transaction::{ExecCallState, ExecProgress, MultiState, Transaction};
 pub(crate) use watch::{WATCHED_BYTES_MAX, WatchedKey, Watchlist};
 pub(crate) use work::OwnedCommand;

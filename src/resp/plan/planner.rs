@@ -113,8 +113,7 @@ fn plan_slow_path(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
 
 /// Plans `KEYS`, `DBSIZE`, `SCAN` and `RANDOMKEY`.
 fn plan_keyspace_read(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
-    let is_in_one_group = at.is_single_group && at.listener_mode.proxies();
-    if is_in_one_group && at.rules.has_glances() && !at.exceeds_frame(work) {
+    if at.allows_glances() && !at.exceeds_frame(work) {
         let access = AccessMode::Read.all_slots_access_sent_to(work.slots[0]);
         Plan::new(Route::OneGroup(OneGroupCallKind::Glance), access)
     } else {
@@ -260,6 +259,12 @@ fn plan_without_2pc(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
 }
 
 impl PlanContext<'_> {
+    /// Whether one call to one group can read the client's whole keyspace.
+    #[inline]
+    pub(crate) const fn allows_glances(self) -> bool {
+        self.is_single_group && self.listener_mode.proxies() && self.rules.has_glances()
+    }
+
     #[inline]
     const fn allows_cross_group_txns(self) -> bool {
         self.routing_policy.is_atomic(self.listener_mode)

@@ -116,14 +116,13 @@ impl Traits {
                 _ => true,
             };
         let is_indivisible = is_keyspace && !has(Flags::READONLY | Flags::PER_KEY);
-        let walks = has(Flags::KEYSPACE | Flags::SAMPLES) && command.is_read();
         Self::UNLOGGED.only_if(has(Flags::UNLOGGED))
             | (Self::ANY_KEYS | Self::DEPENDENT).only_if(has_pattern)
             | Self::BLOCKS.only_if(blocks)
             | Self::PLAIN_POP.only_if(has(Flags::PLAIN_POP))
             | Self::KEYSPACE.only_if(is_keyspace)
             | Self::INDIVISIBLE.only_if(is_indivisible)
-            | Self::WALKS.only_if(walks)
+            | Self::WALKS.only_if(reads_all_slots(command))
     }
 
     /// Returns the routing flags that follow from where a command's keys are. `slots` has one entry per key.
@@ -170,4 +169,10 @@ pub(crate) fn block_timeout(args: Args<'_>) -> Option<Micros> {
     }
     let millis = decimal::read(given?).and_then(|it| u64::try_from(it).ok());
     Some(Micros(millis.map_or(1, |it| it.saturating_mul(1_000))))
+}
+
+/// Whether `command` is `DBSIZE`, `KEYS`, `RANDOMKEY` or `SCAN`.
+#[inline]
+pub(crate) fn reads_all_slots(command: &Command) -> bool {
+    command.has(Flags::KEYSPACE | Flags::SAMPLES) && command.is_read()
 }
