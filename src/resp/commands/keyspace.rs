@@ -257,7 +257,9 @@ impl MultiStepJob for DbSize {
 }
 
 pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let start_slot = gateway.cx.random.u16(..SLOT_COUNT);
+    let (drawn, starts) = (gateway.cx.random.u16(..SLOT_COUNT), &gateway.cx.range_starts);
+    let earlier = &starts[..starts.partition_point(|it| it.number() <= drawn)];
+    let start_slot = earlier.last().map_or(0, |it| it.number());
     let random_seed = gateway.cx.random.u32(..);
     let slots = served_slots(&gateway.cx, state);
     let search =
@@ -272,7 +274,9 @@ pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Ar
     })
 }
 
-/// A `RANDOMKEY` in flight. It picks a key of the first slot that has any, from a random slot on.
+/// A `RANDOMKEY` in flight. It picks among the keys of a random slot's range, or else takes the next slot that has any.
+///
+/// So ranges weigh by their slots. Weighing them by their keys would take a call to every group.
 #[derive(Debug)]
 struct RandomKey {
     slots: Rc<SlotRanges>,

@@ -36,20 +36,22 @@ impl SlotTables {
         if run == (0..SLOT_COUNT) && self.database_stats.has_only_first() {
             return if database == 0 { self.entry_count - self.internal_count } else { 0 };
         }
-        let counts = self.pieces(run).map(|piece| match piece {
-            Piece::Page(page, _) => page.database_size(database).0,
-            Piece::Slots(_, run) => slots(run).map(|slot| self.key_count_in(slot, database)).sum(),
-        });
-        counts.sum()
+        self.pieces(run).map(|it| self.key_count_in_piece(&it, database)).sum()
     }
 
-    /// Returns the slot with the key of `database` that `rank` keys precede, in the order of slots.
-    pub fn slot_of_key_at(&self, database: u8, mut rank: u64) -> Option<Slot> {
+    fn key_count_in_piece(&self, piece: &Piece<'_>, database: u8) -> u64 {
+        match piece {
+            Piece::Page(page, _) => page.database_size(database).0,
+            Piece::Slots(_, run) => {
+                slots(run.clone()).map(|it| self.key_count_in(it, database)).sum()
+            }
+        }
+    }
+
+    /// Returns the slot with the key of `database` that `rank` keys of `run` precede, in the order of slots.
+    pub fn slot_of_key_at(&self, run: Range<u16>, database: u8, mut rank: u64) -> Option<Slot> {
         let mut holds_it = |count: u64| rank.checked_sub(count).map(|rest| rank = rest).is_none();
-        let piece = self.pieces(0..SLOT_COUNT).find(|piece| {
-            let (Piece::Page(page, _) | Piece::Slots(page, _)) = piece;
-            holds_it(page.database_size(database).0)
-        })?;
+        let piece = self.pieces(run).find(|it| holds_it(self.key_count_in_piece(it, database)))?;
         piece.slots_with_tables().find(|&slot| holds_it(self.key_count_in(slot, database)))
     }
 

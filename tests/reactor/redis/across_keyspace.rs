@@ -1,5 +1,7 @@
 //! Tests that commands on the whole keyspace are atomic. `a`, `b` and `c` belong to three groups.
 
+use std::collections::BTreeMap;
+
 use sunstar::base::{GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 
@@ -165,4 +167,17 @@ fn a_transaction_that_only_counts_keys_holds_nothing() {
     let reply = gateways.say(client, "MULTI\r\nDBSIZE\r\nSELECT 1\r\nKEYS *\r\nPING\r\nEXEC");
     assert!(reply.ends_with("*4 :1 +OK *0 +PONG"), "{reply}");
     assert_eq!(gateways.first.cross_group_totals().committed, 0);
+}
+
+#[test]
+fn a_random_key_does_not_depend_on_the_empty_slots_before_it() {
+    let (mut gateways, client) = Gateways::atomic(1).with_client();
+    for key in 0..30 {
+        gateways.say(client, &format!("SET key:{key} 1"));
+    }
+    let mut counts = BTreeMap::<_, u32>::new();
+    for _ in 0..1_200 {
+        *counts.entry(gateways.say(client, "RANDOMKEY")).or_default() += 1;
+    }
+    assert!(counts.len() == 30 && counts.values().all(|it| (15..80).contains(it)), "{counts:?}");
 }

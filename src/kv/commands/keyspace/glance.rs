@@ -4,7 +4,7 @@ use sunstar_base::SLOT_COUNT;
 use sunstar_commands::Id;
 
 use super::scan_page::{join_cursor, parse_cursor, split_cursor, write_reply};
-use super::slots::{SCANNED_KEYS_MAX, ScanArgs, ScanResult, pick_key};
+use super::slots::{SCANNED_KEYS_MAX, ScanArgs, ScanResult, pick_key_in_run};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
@@ -16,23 +16,12 @@ pub(crate) fn glance(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let (tables, database) = (space.tables(), space.scope.database);
     match args.id() {
         Id::DBSIZE => reply.integer(tables.key_count_in_run(0..SLOT_COUNT, database).cast_signed()),
-        Id::RANDOMKEY => reply.maybe_bulk(random_key(space)),
+        Id::RANDOMKEY => reply.maybe_bulk(pick_key_in_run(space, 0..SLOT_COUNT)),
         Id::SCAN => return scan(space, &args, reply),
         Id::KEYS => return keys(space, args[1], reply),
         _ => return Err(MALFORMED),
     }
     Ok(())
-}
-
-/// Picks a slot by its share of the keys. If its keys have all expired, the next slots are tried.
-fn random_key<'a>(space: &'a Keyspace<'_>) -> Option<&'a [u8]> {
-    let (tables, database) = (space.tables(), space.scope.database);
-    let draw = || space.random_below(usize::MAX) as u64;
-    let rank = draw().checked_rem(tables.key_count_in_run(0..SLOT_COUNT, database))?;
-    let first = tables.slot_of_key_at(database, rank)?.number();
-    let runs = [first..SLOT_COUNT, 0..first].into_iter();
-    runs.flat_map(|run| tables.slots_with_keys(run, database))
-        .find_map(|slot| pick_key(space, slot, draw()))
 }
 
 fn scan(space: &Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {

@@ -286,23 +286,33 @@ pub(crate) fn list_slot_keys(
 }
 
 /// Handles `RANDOMSLOT [number [ONWARD]]`: replies with one key of the slot, selected by the caller's random `number`. With
-/// `ONWARD`, a read takes the first slot that has keys, as far as the group serves consecutive ones.
+/// `ONWARD`, a read picks among all keys from this slot on, as far as the group serves consecutive ones.
 pub(crate) fn random_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let number = match args.get(1) {
         Some(number) => number::parse_u64(number).ok_or(NOT_AN_INTEGER)?,
         None => space.group_position.log_position.index.0,
     };
-    let mut slot = space.slot;
-    if args.get(2).is_some() && !space.is_in_log_entry() {
-        let run = readable_run(space.tables(), slot);
-        slot = space.tables().slots_with_keys(run, space.scope.database).next().unwrap_or(slot);
-    }
-    reply.maybe_bulk(pick_key(space, slot, number));
+    reply.maybe_bulk(if args.get(2).is_some() && !space.is_in_log_entry() {
+        pick_key_in_run(space, readable_run(space.tables(), space.slot))
+    } else {
+        pick_key(space, space.slot, number)
+    });
     Ok(())
 }
 
+/// Picks a slot of `run` by its share of the keys, and one of those. If they have all expired, the next slots are tried.
+pub(super) fn pick_key_in_run<'a>(space: &'a Keyspace<'_>, run: Range<u16>) -> Option<&'a [u8]> {
+    let (tables, database) = (space.tables(), space.scope.database);
+    let draw = || space.random_below(usize::MAX) as u64;
+    let rank = draw().checked_rem(tables.key_count_in_run(run.clone(), database))?;
+    let first = tables.slot_of_key_at(run.clone(), database, rank)?.number();
+    let runs = [first..run.end, run.start..first].into_iter();
+    runs.flat_map(|run| tables.slots_with_keys(run, database))
+        .find_map(|slot| pick_key(space, slot, draw()))
+}
+
 /// Returns the database's key in `slot` that a random `number` selects.
-pub(super) fn pick_key<'a>(space: &'a Keyspace<'_>, slot: Slot, number: u64) -> Option<&'a [u8]> {
+fn pick_key<'a>(space: &'a Keyspace<'_>, slot: Slot, number: u64) -> Option<&'a [u8]> {
     let (_, entries) = space.tables().slot_totals(slot);
     let start = to_usize(number.checked_rem(entries as u64).unwrap_or(0));
     [start, 0].into_iter().find_map(|from| live_keys(space, slot, from).next()).map(Entry::key)
